@@ -175,6 +175,8 @@ func (tp *transport) start() error {
 		if err := tp.inbound.start(); err != nil {
 			return err
 		}
+	}
+	if !tp.cfg.passive {
 		tp.scope.Go(tp.notices.run)
 	}
 	tp.scope.Go(tp.outcomes.bounces.run)

@@ -2,6 +2,7 @@ package status
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -10,6 +11,10 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
+
+// ErrNoQuorum means that the fabric cannot be read, because JetStream has no leader. Either a majority of the NATS
+// servers is down, or they are electing a leader, which takes a few seconds.
+var ErrNoQuorum = errors.New("NATS has no quorum")
 
 // maxSimilarProblems is how many similar problems are listed separately.
 const maxSimilarProblems = 3
@@ -36,31 +41,43 @@ var stallCauses = map[kv.Trouble]stallCause{
 		"start the servers that are down, because JetStream needs a majority"},
 }
 
-// checkStall reports whether the server is the reason that members have no lease, and adds the problems if
-// so. That is the case if no coordinator renews its lease, and a member without a lease reports that its
-// writes fail. For a past snapshot, the recorded lapses take the place of those reports.
+// stallConsequences are the problems that follow from a stall although they name no failed member.
+var stallConsequences = []Code{CodeJobInterrupted, CodeJobOverdue, CodeJobMissed}
+
+// checkStall reports whether the server is the reason that processes have no lease, and adds the problems if
+// so. That is the case if no coordinator renews its lease, and a process without a lease reports that its
+// writes fail. A storage limit applies to all processes, so it counts as soon as any member reports
+// it. For a past snapshot, the recorded lapses take the place of those reports.
 func (f *Fabric) checkStall() bool {
-	i := slices.IndexFunc(f.Gone, func(d Departure) bool { return stallCauses[d.trouble].text != "" })
-	if i < 0 || f.Coordinator.Current {
+	why, connected := f.guestTrouble, true
+	if i := slices.IndexFunc(f.Gone, func(d Departure) bool { return stallCauses[d.trouble].text != "" }); i >= 0 {
+		why, connected = f.Gone[i].trouble, f.Gone[i].Connected
+	}
+	if slices.ContainsFunc(f.Members, func(m Member) bool { return m.Vitals != nil && m.Vitals.trouble == kv.NoRoom }) {
+		why = kv.NoRoom
+	}
+	cause, known := stallCauses[why]
+	if !known || f.Coordinator.Current && why != kv.NoRoom {
 		return false
 	}
-	why := f.Gone[i].trouble
-	if why == kv.Away && (f.Gone[i].Connected || len(f.Members) > 0) { // only some connections are broken
+	if why == kv.Away && (connected || len(f.Members) > 0) { // only some connections are broken
 		return false
 	}
-	f.addProblem(stallCauses[why].code, Problem{Severity: Critical, Fix: stallCauses[why].fix, PID: allMembers}, f.command("doctor"), "%s", stallCauses[why].text)
+	f.addProblem(cause.code, Problem{Severity: Critical, Fix: cause.fix, PID: allMembers}, f.command("doctor"), "%s", cause.text)
 	f.Stalled = true
 	without, since := 0, f.Time
 	for i := range f.Gone {
 		d := &f.Gone[i]
 		unasked := i >= maxProbedMembers && d.listed
-		if d.Failed && f.Time.Sub(d.Time) < failureWarningTTL && (d.Connected || d.trouble != kv.NoTrouble || unasked) {
+		if f.mayLackLease(d) && (d.Connected || d.trouble != kv.NoTrouble || unasked) {
 			d.Reason, d.trouble = "it cannot renew its lease", why
 			without, since = without+1, earliest(d.Time, since)
 		}
 	}
-	f.addProblem(CodeLeasesExpired, Problem{Severity: Critical, causedBy: allMembers}, f.command("history"), "%s had no lease for %s",
-		plural(without, "member has", "members have"), ago(f.Time.Sub(since)))
+	if without > 0 {
+		f.addProblem(CodeLeasesExpired, Problem{Severity: Critical, causedBy: allMembers}, f.command("history"), "%s had no lease for %s",
+			plural(without, "member has", "members have"), ago(f.Time.Sub(since)))
+	}
 	return true
 }
 
@@ -83,6 +100,8 @@ func (f *Fabric) orderProblems() {
 	follow := map[fabric.PID][]Problem{}
 	for _, p := range f.Problems {
 		switch {
+		case f.Stalled && slices.Contains(stallConsequences, p.Code):
+			follow[allMembers] = append(follow[allMembers], p)
 		case p.causedBy == "", p.isDeparture && f.Stalled: // a crash is independent of the server's problem
 			causes = append(causes, p)
 		case !p.isDeparture && ends[p.causedBy] && (f.Stalled || !ends[allMembers]):
@@ -106,6 +125,9 @@ func (f *Fabric) orderProblems() {
 		below = mergeSimilar(below)
 		for i := range below {
 			below[i].Follows = true
+			if f.Stalled && p.PID == allMembers { // it ends with the stall, so advice such as deleting a group would do harm
+				below[i].Fix = ""
+			}
 			p.Severity = min(p.Severity, below[i].Severity)
 		}
 		if p.PID == allMembers {
@@ -135,14 +157,27 @@ func (f *Fabric) Causes() iter.Seq2[Problem, []Problem] {
 	}
 }
 
+// Objects returns the name of the election, job, group or member that the problem is about. A problem that stands for
+// several similar ones has a name for each, and one that concerns the whole fabric has none.
+func (p Problem) Objects() []string {
+	if p.object() == "" {
+		return nil
+	}
+	return append([]string{p.object()}, p.others...)
+}
+
+// object prefers the election or group to the member, because a problem can move from member to member.
+func (p Problem) object() string { return cmp.Or(p.Election, p.Group, string(p.PID)) }
+
 // bySeverity sorts critical problems before warnings.
 func bySeverity(a, b Problem) int { return strings.Compare(string(a.Severity), string(b.Severity)) }
 
 // mergeSimilar combines problems that differ only in their member, election or group, if there are more
 // than maxSimilarProblems of them.
 func mergeSimilar(problems []Problem) []Problem {
-	about := map[string][]string{}
+	about, objects := map[string][]string{}, map[string][]string{}
 	for _, p := range problems {
+		objects[p.template] = append(objects[p.template], p.object())
 		about[p.template] = append(about[p.template], cmp.Or(string(p.PID), p.Election, p.Group))
 	}
 	told := map[string]bool{}
@@ -153,7 +188,7 @@ func mergeSimilar(problems []Problem) []Problem {
 	})
 	for i := range problems {
 		if p := &problems[i]; len(about[p.template]) > maxSimilarProblems {
-			p.Also = about[p.template][1:]
+			p.Also, p.others = about[p.template][1:], objects[p.template][1:]
 			p.Text += fmt.Sprintf("; %d others have the same problem", len(p.Also))
 		}
 	}

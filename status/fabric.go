@@ -45,6 +45,7 @@ type Fabric struct {
 
 	lastDeadLetter time.Time         // when the newest dead letter was stored
 	deadLetterFill float64           // the used fraction of the storage for dead letters
+	guestTrouble   kv.Trouble        // why a process that is not a member cannot renew its lease; see diagnoseFailed
 	groupsByInc    map[uint64]string // see snapshot.groupsByInc
 }
 
@@ -135,6 +136,8 @@ type Vitals struct {
 	// replied, both in milliseconds. A member that renews on time has at least 57% of its lease left.
 	Lease int64 `json:"lease_ms"`
 	Left  int64 `json:"left_ms"`
+
+	trouble kv.Trouble // why the member's last renewal failed
 }
 
 // Fill returns how full the inbox is, between 0 and 1: by messages or by bytes, whichever is more.
@@ -168,7 +171,6 @@ type Departure struct {
 
 	life    lifetime
 	listed  bool       // the list of members still includes it
-	noInbox bool       // the process does not reply to requests
 	trouble kv.Trouble // why it cannot renew its lease, according to its vitals
 }
 
@@ -270,6 +272,7 @@ type Problem struct {
 	// separately.
 	Also []string `json:"also,omitempty"`
 
+	others      []string   // the objects of the problems that were merged into this one
 	template    string     // the format string of Text; similar problems share it
 	isDeparture bool       // the problem is the failure of the member PID
 	causedBy    fabric.PID // the member whose failure may be the cause

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -122,7 +121,7 @@ func TestMetricsOutliveTheCandidates(t *testing.T) {
 	})
 }
 
-var metric = regexp.MustCompile(`natsfabric_[a-z_]+`)
+var metric = regexp.MustCompile(`:?natsfabric_[a-z_]+`)
 
 // Each metric that the alerts and the dashboard name is one that a process has, and the names pass Prometheus' own linter.
 func TestMonitoringNamesExist(t *testing.T) {
@@ -149,7 +148,8 @@ func TestMonitoringNamesExist(t *testing.T) {
 				t.Errorf("%s names only %q", name, named)
 			}
 			for _, m := range named {
-				if !slices.ContainsFunc(families, func(f *gauge.Family) bool { return f.PrometheusName() == m }) {
+				recorded := strings.HasPrefix(m, ":") // the result of a recording rule
+				if !recorded && !slices.ContainsFunc(families, func(f *gauge.Family) bool { return f.PrometheusName() == m }) {
 					t.Errorf("%s names %s, which no process has", name, m)
 				}
 			}
@@ -170,43 +170,4 @@ func TestTwoFabrics(t *testing.T) {
 			t.Errorf("%d metrics, %v", n, err)
 		}
 	})
-}
-
-// These alerts need more time than a test with real processes has. Each series has a value for every minute.
-func TestSlowAlerts(t *testing.T) {
-	promtool, err := exec.LookPath("promtool")
-	if err != nil {
-		t.Skip("evaluates the alerts with promtool: install prometheus")
-	}
-	rules := natstest.Must(filepath.Abs(filepath.Join("..", "deploy", "monitoring", "alerts.yml")))(t)
-	var file strings.Builder
-	file.WriteString(fmt.Sprintf("rule_files: [%q]\ntests:\n", rules))
-	for _, tt := range []struct{ metric, values, alert string }{
-		{`job_overdue{job_name="x"}`, "0x5 1x5", "JobOverdue"},
-		{`job_overdue{job_name="x"}`, "1x5 0x5", ""},
-		{`stream_oldest_seconds{group="x"}`, "0+60x10", "StreamLags"},
-		{`stream_oldest_seconds{group="x"}`, "0+20x10", ""},
-		{`stream_last_auto_skip_timestamp_seconds{group="x"}`, "0x5 300x5", "MessagesSkipped"},
-		{`stream_last_auto_skip_timestamp_seconds{group="x"}`, "300x5 0x5", ""},
-		{`stream_skipped_messages{group="x"}`, "40x4 23 40x5", ""}, // as while partitions move
-		{`election_preemption_loop{election="x"}`, "1x10", "PreemptionLoop"},
-		{`problems_by_code{code="job_name_clash"}`, "1x10", "JobProblem"},
-		{`dead_letters{}`, "1x10", ""}, // older than a day, so not a problem any more
-		{`connected{}`, "1x10", "NobodyReports"},
-	} {
-		file.WriteString(fmt.Sprintf(`- interval: 1m
-  input_series: [{series: 'natsfabric_%s', values: '%s'}]
-  promql_expr_test:
-  - expr: group by (alertname) (ALERTS{alertstate="firing"})
-    eval_time: 10m
-`, tt.metric, tt.values))
-		if tt.alert != "" {
-			file.WriteString(fmt.Sprintf("    exp_samples: [{labels: '{alertname=\"Natsfabric%s\"}', value: 1}]\n", tt.alert))
-		}
-	}
-	path := filepath.Join(t.TempDir(), "test.yml")
-	natstest.Check(t, os.WriteFile(path, []byte(file.String()), 0o600))
-	if out, err := exec.Command(promtool, "test", "rules", path).CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, out)
-	}
 }

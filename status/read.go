@@ -21,7 +21,7 @@ import (
 )
 
 // Read returns the current state of the fabric. For a fabric that does not exist, it returns an empty state
-// and no error.
+// and no error. If too many servers of a NATS cluster are down, the error wraps [ErrNoQuorum].
 func Read(ctx context.Context, cfg Config) (*Fabric, error) {
 	r, err := cfg.newReader()
 	if err != nil {
@@ -73,6 +73,8 @@ func publicError(err error) error {
 	switch {
 	case foreign:
 		return fmt.Errorf("%w: %w", fabric.ErrBucket, err)
+	case errors.Is(err, kv.ErrNoLeader):
+		return fmt.Errorf("%w (%w): %s", ErrNoQuorum, err, stallCauses[kv.Unserved].fix)
 	case errors.Is(err, nats.ErrNoResponders):
 		return fmt.Errorf("%w: %w", fabric.ErrNoJetStream, err)
 	}
@@ -124,6 +126,9 @@ func (r *reader) readRecords(ctx context.Context, s *snapshot, rosters func(cont
 		if errors.Is(err, kv.ErrNoBucket) {
 			*s = snapshot{now: time.Now()}
 			return nil
+		}
+		if errors.Is(errs[1], kv.ErrNoLeader) { // without a quorum, the other requests may only time out
+			return errs[1]
 		}
 		return err
 	}

@@ -194,7 +194,7 @@ func TestJobsBetweenTheirRuns(t *testing.T) {
 		}
 		for _, m := range gauge.New(c.members["a"]).Read() {
 			if m.Family == gauge.Leader {
-				t.Errorf("the metric leader is %v for %s, want none: the alert for services without a leader uses it", m.Value, m.LabelValue)
+				t.Errorf("the metric leader is %v for %s, want none: the alert for services without a leader uses it", m.Value, m.LabelValues)
 			}
 		}
 		ctx := natstest.Within(t, time.Minute)

@@ -188,7 +188,7 @@ func (s *snapshot) build(cfg Config) *Fabric {
 	for _, m := range s.members.Members {
 		if s.verifyLeases && !s.alive(m.PID, m.Inc) {
 			d := s.departure(m.PID, m.Inc, 0, m.Host)
-			d.listed, d.noInbox = true, m.NoInbox
+			d.listed = true
 			if !d.Time.IsZero() { // otherwise the PID's records expired long ago
 				f.Gone = append(f.Gone, d)
 			}

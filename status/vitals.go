@@ -26,20 +26,25 @@ const (
 	maxProbedMembers = 16
 	// diagnoseTimeout is how long failed but connected members have to report why they failed.
 	diagnoseTimeout = 500 * time.Millisecond
+	// directVitalsLevel is the lowest level whose processes send their vitals even if they have no inbox.
+	directVitalsLevel = 5
 )
 
-// addVitals requests the vitals of all members that have an inbox, and adds them to f.
+// addVitals requests the vitals of all members that can reply, and adds them to f.
 func (r *reader) addVitals(ctx context.Context, f *Fabric) error {
-	var pids []fabric.PID
+	var pids, withoutInbox []fabric.PID
 	for _, m := range f.Members {
-		if !m.NoInbox {
+		if m.repliesWithVitals() {
 			pids = append(pids, m.PID)
+		}
+		if m.repliesWithVitals() && m.NoInbox {
+			withoutInbox = append(withoutInbox, m.PID)
 		}
 	}
 	if r.cfg.Ask <= 0 || len(pids) == 0 {
 		return nil
 	}
-	answers, err := r.requestVitals(ctx, pids, r.cfg.Ask)
+	answers, err := r.requestVitals(ctx, pids, withoutInbox, r.cfg.Ask)
 	// After a permission error, the request may not have been sent, so a missing reply says nothing about
 	// the member.
 	heard := err == nil && r.deniedMessage() == nil
@@ -48,46 +53,71 @@ func (r *reader) addVitals(ctx context.Context, f *Fabric) error {
 		if v, ok := answers[m.PID]; ok {
 			m.Vitals, m.Version = vitalsOf(v), v.Version
 		}
-		m.Silent = heard && !m.NoInbox && m.Vitals == nil
+		m.Silent = heard && m.repliesWithVitals() && m.Vitals == nil
 	}
 	return err
 }
 
-// diagnoseFailed finds the recently failed members that are still connected, and asks them why they cannot
-// renew their leases. A server with a full disk reports that only in its own log, but its clients see their
+func (m *Member) repliesWithVitals() bool { return !m.NoInbox || m.Level >= directVitalsLevel }
+
+// diagnoseFailed finds the processes that have no lease but are still connected, and asks them why they cannot
+// renew it. A server with a full disk reports that only in its own log, but its clients see their
 // writes fail.
 func (r *reader) diagnoseFailed(ctx context.Context, f *Fabric) error {
 	var pids []fabric.PID
 	for _, d := range f.Gone {
-		if d.Failed && f.Time.Sub(d.Time) < failureWarningTTL && len(pids) < maxProbedMembers {
+		if f.mayLackLease(&d) && len(pids) < maxProbedMembers {
 			pids = append(pids, d.PID)
 		}
 	}
-	here, err := r.probeConnected(ctx, pids)
-	if err != nil {
+	guests := r.guestsToAsk(ctx, f)
+	here, err := r.probeConnected(ctx, slices.Concat(pids, guests))
+	if err != nil || len(here) == 0 {
 		return nil // leave Connected unset
 	}
-	pids = nil
+	answers, err := r.requestVitals(ctx, here, here, diagnoseTimeout)
 	for i := range f.Gone {
 		d := &f.Gone[i]
-		d.Connected = slices.Contains(here, d.PID)
-		if d.Connected && !d.noInbox {
-			pids = append(pids, d.PID)
-		}
+		d.Connected, d.trouble = slices.Contains(here, d.PID), kv.Trouble(answers[d.PID].Trouble)
 	}
-	if len(pids) == 0 {
-		return nil
-	}
-	answers, err := r.requestVitals(ctx, pids, diagnoseTimeout)
-	for i := range f.Gone {
-		f.Gone[i].trouble = kv.Trouble(answers[f.Gone[i].PID].Trouble)
+	for _, pid := range guests {
+		f.guestTrouble = cmp.Or(f.guestTrouble, kv.Trouble(answers[pid].Trouble))
 	}
 	return err
 }
 
-// requestVitals broadcasts one request and returns the replies of pids. It waits for up to limit plus the
-// round trip times, but not for processes that are disconnected.
-func (r *reader) requestVitals(ctx context.Context, pids []fabric.PID, limit time.Duration) (map[fabric.PID]wire.Vitals, error) {
+// mayLackLease reports whether a failed member may still be running without a lease. While NATS accepts no writes, the
+// list of members keeps everybody, however long that lasts.
+func (f *Fabric) mayLackLease(d *Departure) bool {
+	return d.Failed && (d.listed || f.Time.Sub(d.Time) < failureWarningTTL)
+}
+
+// guestsToAsk returns the most recent processes that hold a PID without being members, such as the hosts of jobs. It
+// returns some only if a job has lost its hosts and there is no coordinator, whose renewals would prove that writes work.
+func (r *reader) guestsToAsk(ctx context.Context, f *Fabric) (pids []fabric.PID) {
+	if f.Coordinator.Current || !slices.ContainsFunc(f.Jobs, func(j Job) bool { return j.NoHost || j.resumable && j.Result != Running }) {
+		return nil
+	}
+	claims, _ := r.bucket.List(ctx, lease.PIDs) // on an error, only the members are asked
+	slices.SortFunc(claims, func(a, b kv.Entry) int { return cmp.Compare(b.Rev, a.Rev) })
+	for _, e := range claims {
+		claim, err := lease.ParsePID(e)
+		pid := fabric.PID(claim.PID)
+		member := f.Member(pid) != nil || slices.ContainsFunc(f.Gone, func(d Departure) bool { return d.PID == pid })
+		if err == nil && claim.Held() && !member {
+			pids = append(pids, pid)
+		}
+		if len(pids) == maxProbedMembers {
+			break
+		}
+	}
+	return pids
+}
+
+// requestVitals broadcasts one request and returns the replies of pids. A process without an inbox receives no
+// broadcasts, so those in direct also get a request of their own. It has the form of a presence probe, which earlier
+// levels ignore. requestVitals waits for up to limit plus the round trip times, but not for processes that are disconnected.
+func (r *reader) requestVitals(ctx context.Context, pids, direct []fabric.PID, limit time.Duration) (map[fabric.PID]wire.Vitals, error) {
 	secret := nuid.Next()
 	t := wire.Tag{Kind: wire.KindVitals, Nonce: secret[len(secret)-wire.NonceLen:], ID: 1, Secret: secret[:wire.SecretLen]}
 	sub, err := r.messages.SubscribeSync(string(t.Append([]byte(r.subjects.Reply(r.subjects.Me, "*")))))
@@ -98,6 +128,12 @@ func (r *reader) requestVitals(ctx context.Context, pids []fabric.PID, limit tim
 	if err := r.messages.PublishRequest(r.subjects.Everyone(), string(t.Append([]byte(r.subjects.Reply(r.subjects.Me, wire.Nobody)))), nil); err != nil {
 		return nil, err
 	}
+	for _, pid := range direct {
+		reply := t.Append([]byte(r.subjects.Reply(r.subjects.Me, string(pid))))
+		if err := r.messages.PublishRequest(r.subjects.Reply(string(pid), r.subjects.Me)+wire.Presence, string(reply), nil); err != nil {
+			return nil, err
+		}
+	}
 	sent, answers, waits := time.Now().Add(2*time.Duration(r.roundTrip.Load())), map[fabric.PID]wire.Vitals{}, map[fabric.PID]bool{}
 	for _, pid := range pids {
 		waits[pid] = true
@@ -107,6 +143,9 @@ func (r *reader) requestVitals(ctx context.Context, pids []fabric.PID, limit tim
 		defer cancel()
 		for len(waits) > 0 {
 			m, err := sub.NextMsgWithContext(ctx)
+			if errors.Is(err, nats.ErrNoResponders) { // for the broadcast, or for one direct request
+				continue
+			}
 			if err != nil {
 				return
 			}
@@ -197,6 +236,6 @@ func vitalsOf(v wire.Vitals) *Vitals {
 	return &Vitals{
 		Waiting: int(v.Waiting), Limit: int(v.Limit), Bytes: int64(v.Bytes), LimitBytes: int64(v.LimitBytes),
 		Sent: v.Sent, Received: v.Received, Rejected: v.Rejected, Dropped: v.Dropped, Expired: v.Expired, Undeliverable: v.Undeliverable,
-		Links: int(v.Links), Lease: int64(v.Lease), Left: int64(v.Left),
+		Links: int(v.Links), Lease: int64(v.Lease), Left: int64(v.Left), trouble: kv.Trouble(v.Trouble),
 	}
 }

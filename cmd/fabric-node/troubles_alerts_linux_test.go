@@ -33,13 +33,18 @@ func (n *troubleFabric) scrape() map[string]float64 {
 func (n *troubleFabric) hasPromtool() bool {
 	_, err := exec.LookPath("promtool")
 	if err != nil {
-		n.t.Run("alerts", func(t *testing.T) { t.Skip("evaluates the alerts with promtool: install prometheus") })
+		n.t.Run("alerts", func(t *testing.T) { t.Skip("needs promtool on the PATH: run .ci/promtool") })
 	}
 	return err == nil
 }
 
-// evaluateAlerts gives promtool one scrape for each minute. Its output has "SUCCESS" if the query, grouped by alert,
-// returns just the named alerts at the time of the last scrape.
+// nameAlerts groups the alerts of a query by their problem code or, if they have none, by their name without its prefix.
+func nameAlerts(query string) string {
+	return `group by (name) (label_replace(label_replace(` + query + `, "name", "$1", "alertname", "Natsfabric(.+)"), "name", "$1", "code", "(.+)"))`
+}
+
+// evaluateAlerts gives promtool one scrape for each minute. Its output has "SUCCESS" if the query returns just the
+// named alerts at the time of the last scrape.
 func (n *troubleFabric) evaluateAlerts(scrapes []map[string]float64, query, names string) string {
 	var test strings.Builder
 	fmt.Fprintf(&test, "rule_files: [%q]\n", must(filepath.Abs(filepath.Join("..", "..", "deploy", "monitoring", "alerts.yml"))))
@@ -53,9 +58,9 @@ func (n *troubleFabric) evaluateAlerts(scrapes []map[string]float64, query, name
 			}
 		}
 	}
-	fmt.Fprintf(&test, "  promql_expr_test:\n  - expr: group by (alertname) (%s)\n    eval_time: %dm\n    exp_samples:\n", query, len(scrapes)-1)
+	fmt.Fprintf(&test, "  promql_expr_test:\n  - expr: %s\n    eval_time: %dm\n    exp_samples:\n", nameAlerts(query), len(scrapes)-1)
 	for name := range strings.FieldsSeq(names) {
-		fmt.Fprintf(&test, "    - {labels: '{alertname=\"Natsfabric%s\"}', value: 1}\n", name)
+		fmt.Fprintf(&test, "    - {labels: '{name=\"%s\"}', value: 1}\n", name)
 	}
 	out, _ := exec.Command("promtool", "test", "rules", tempFile(n.t, "test.yml", test.String())).CombinedOutput()
 	return string(out)
@@ -83,13 +88,13 @@ func (n *troubleFabric) alerts(names string) {
 	})
 }
 
-// neverFires checks that an alert does not fire at any time during a sequence of scrapes.
-func (n *troubleFabric) neverFires(name string, scrapes []map[string]float64) {
+// neverFires checks that the alert for a problem does not fire at any time during a sequence of scrapes.
+func (n *troubleFabric) neverFires(code string, scrapes []map[string]float64) {
 	n.t.Helper()
 	if !n.hasPromtool() {
 		return
 	}
-	if out := n.evaluateAlerts(scrapes, `max_over_time(ALERTS{alertname="Natsfabric`+name+`"}[1d])`, ""); !strings.Contains(out, "SUCCESS") {
-		n.t.Errorf("%s has fired:\n%s", name, out)
+	if out := n.evaluateAlerts(scrapes, `max_over_time(ALERTS{code="`+code+`"}[1d])`, ""); !strings.Contains(out, "SUCCESS") {
+		n.t.Errorf("%s has fired:\n%s", code, out)
 	}
 }

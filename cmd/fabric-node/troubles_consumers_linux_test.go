@@ -25,7 +25,7 @@ var consumerTroubles = []trouble{{
 		return nil
 	},
 	problems: `^group ORDERS is stuck at message 1 of ORDERS: key k0, \d+ attempts in \w+, the last with exit code 3$`,
-	doctor:   1, alerts: "KeysStuck", leader: "web-1", advised: true,
+	doctor:   1, alerts: "consumer_stuck", leader: "web-1", advised: true,
 }, {
 	name: "skipped message",
 	begin: func(n *troubleFabric) func() {
@@ -34,7 +34,7 @@ var consumerTroubles = []trouble{{
 		n.consumeOrders("--attempts", "1", "--", "test", "-e", fixed)
 		return func() { natstest.Check(n.t, os.WriteFile(fixed, nil, 0o600)) }
 	},
-	problems: `^group ORDERS skipped message 1 of ORDERS \w+ ago`, doctor: 1, alerts: "MessagesSkipped", leader: "web-1", advised: true,
+	problems: `^group ORDERS skipped message 1 of ORDERS \w+ ago`, doctor: 1, alerts: "consumer_skipped", leader: "web-1", advised: true,
 }, {
 	name: "group shut down with a backlog", inCI: true,
 	begin: func(n *troubleFabric) func() {
@@ -45,7 +45,7 @@ var consumerTroubles = []trouble{{
 		n.publishOrders(4)
 		return nil
 	},
-	problems: `^group ORDERS has no members, and 5 messages are waiting in ORDERS$`, doctor: 1, alerts: "ConsumerHasNoMembers", leader: "web-1", advised: true,
+	problems: `^group ORDERS has no members, and 5 messages are waiting in ORDERS$`, doctor: 1, alerts: "consumer_no_members", leader: "web-1", advised: true,
 }, {
 	name: "stream that cannot be read",
 	begin: func(n *troubleFabric) func() {
@@ -55,7 +55,7 @@ var consumerTroubles = []trouble{{
 		n.until("/readyz", `^503 .*maximum consumers`, func() string { code, text := get(n.t, at+"/readyz"); return fmt.Sprint(code, " ", text) })
 		return func() { natstest.Check(n.t, js.DeleteConsumer(n.t.Context(), "ORDERS", "archive")) }
 	},
-	problems: `^group ORDERS has been unable to read ORDERS for \w+: .*maximum consumers`, doctor: 2, alerts: "ConsumerFailing", leader: "web-1",
+	problems: `^group ORDERS has been unable to read ORDERS for \w+: .*maximum consumers`, doctor: 2, alerts: "consumer_failing", leader: "web-1",
 }, {
 	name: "output that cannot be stored",
 	begin: func(n *troubleFabric) func() {
@@ -76,7 +76,7 @@ var consumerTroubles = []trouble{{
 			natstest.UpdateStream(n.t, js, bills)
 		}
 	},
-	problems: `^group ORDERS has been unable to store its outputs for \w+: `, doctor: 2, alerts: "ConsumerFailing", leader: "web-1",
+	problems: `^group ORDERS has been unable to store its outputs for \w+: `, doctor: 2, alerts: "consumer_failing", leader: "web-1",
 }, {
 	name: "messages deleted unread",
 	begin: func(n *troubleFabric) func() {
@@ -88,7 +88,7 @@ var consumerTroubles = []trouble{{
 		n.until("the log", `deleted from the stream.*15`, n.procs["bills"].log.String)
 		return nil
 	},
-	problems: `^group ORDERS lost 15 messages that ORDERS deleted unread$`, doctor: 1, alerts: "MessagesDeletedUnread", leader: "web-1", advised: true,
+	problems: `^group ORDERS lost 15 messages that ORDERS deleted unread$`, doctor: 1, alerts: "consumer_messages_lost", leader: "web-1", advised: true,
 }, {
 	name: "messages deleted without members",
 	begin: func(n *troubleFabric) func() {
@@ -99,7 +99,7 @@ var consumerTroubles = []trouble{{
 		natstest.Check(n.t, natstest.Stream(n.t, js, "ORDERS").Purge(n.t.Context()))
 		return nil
 	},
-	problems: `^group ORDERS lost 3 messages that ORDERS deleted unread$`, doctor: 1, alerts: "MessagesDeletedUnread", leader: "web-1", advised: true,
+	problems: `^group ORDERS lost 3 messages that ORDERS deleted unread$`, doctor: 1, alerts: "consumer_messages_lost", leader: "web-1", advised: true,
 }, {
 	name: "possible loss in a partitioned stream",
 	begin: func(n *troubleFabric) func() {
@@ -113,7 +113,7 @@ var consumerTroubles = []trouble{{
 		return nil
 	},
 	problems: `^group ORDERS may have lost up to 15 messages that ORDERS deleted unread$`,
-	doctor:   1, alerts: "MessagesDeletedUnread", leader: "web-1", advised: true,
+	doctor:   1, alerts: "consumer_messages_lost", leader: "web-1", advised: true,
 }, {
 	name: "invalid partition number",
 	begin: func(n *troubleFabric) func() {
@@ -123,11 +123,11 @@ var consumerTroubles = []trouble{{
 		return nil
 	},
 	problems: `^group ORDERS cannot handle 2 messages of ORDERS without a valid partition number; the latest is message 2$`,
-	doctor:   1, alerts: "InvalidPartition", leader: "web-1", advised: true,
+	doctor:   1, alerts: "consumer_invalid_partition", leader: "web-1", advised: true,
 }, {
 	name:     "killed member that had skipped messages",
 	begin:    func(n *troubleFabric) func() { n.killAfterSkips(); return nil },
-	problems: `^bills failed on \S+ \w+ ago and has not rejoined$`, doctor: 1, history: `bills failed`, leader: "web-1", advised: true,
+	problems: `^bills failed on \S+ \w+ ago and has not rejoined$`, doctor: 1, alerts: "member_failed", history: `bills failed`, leader: "web-1", advised: true,
 }}
 
 // killAfterSkips skips messages on request, and kills a member that has some of their partitions. It checks that the count
@@ -170,7 +170,7 @@ func (n *troubleFabric) killAfterSkips() {
 			n.t.Errorf("scrape %d of %d has %v skipped messages, want %d", i, len(scrapes), got, skips)
 		}
 	}
-	n.neverFires("MessagesSkipped", scrapes)
+	n.neverFires("consumer_skipped", scrapes)
 }
 
 // orders creates the stream ORDERS with count messages.

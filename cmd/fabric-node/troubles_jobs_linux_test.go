@@ -16,7 +16,7 @@ var jobTroubles = []trouble{{
 		n.followSchedule("host-a", "UTC").stop()
 		return nil
 	},
-	problems: `^no host follows the schedule of nightly, so it will not run$`, doctor: 1, advised: true, alerts: "JobHasNoHost", leader: "web-1",
+	problems: `^no host follows the schedule of nightly, so it will not run$`, doctor: 1, advised: true, alerts: "job_no_host", leader: "web-1",
 }, {
 	name: "two time zones",
 	begin: func(n *troubleFabric) func() {
@@ -27,7 +27,7 @@ var jobTroubles = []trouble{{
 			n.followSchedule("host-b", "Europe/Berlin")
 		}
 	},
-	problems: `^the hosts of nightly disagree on its schedule or time zone.*$`, doctor: 1, alerts: "JobScheduleConflict", leader: "web-1",
+	problems: `^the hosts of nightly disagree on its schedule or time zone.*$`, doctor: 1, alerts: "job_schedule_conflict", leader: "web-1",
 }, {
 	name: "slow job", inCI: true,
 	begin: func(n *troubleFabric) func() {
@@ -35,7 +35,7 @@ var jobTroubles = []trouble{{
 		n.backdateRun("nightly", 10*time.Minute, time.Minute)
 		return nil
 	},
-	problems: `^nightly has been running on host-a for 1\dm, but usually takes 1m$`, doctor: 1, advised: true, alerts: "JobSlow",
+	problems: `^nightly has been running on host-a for 1\dm, but usually takes 1m$`, doctor: 1, advised: true, alerts: "job_slow",
 	history: `(?m)^nightly was canceled on host-a$`, leader: "web-1",
 }}
 

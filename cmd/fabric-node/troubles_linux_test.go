@@ -31,7 +31,7 @@ type trouble struct {
 	problems string // matches all problems of status and of the page, as problemLine has them; "away" if nothing can be read
 	doctor   int    // its exit code
 	finding  string // matches its output; default: the first cause
-	alerts   string // those that fire after ten minutes, without their prefix, in the order of their names
+	alerts   string // those that fire after ten minutes, as nameAlerts names them
 	history  string // matches the history from the beginning of the trouble on, after the fix
 	leader   string // who led billing while it lasted
 
@@ -46,7 +46,7 @@ var troubles = slices.Concat([]trouble{{
 }, {
 	name: "killed leader", inCI: true,
 	begin:    func(n *troubleFabric) func() { n.signal("web-1", syscall.SIGKILL); return nil },
-	problems: `^web-1 failed on \S+ \w+ ago and has not rejoined` + orphaned, doctor: 2, alerts: "NobodyLeads",
+	problems: `^web-1 failed on \S+ \w+ ago and has not rejoined` + orphaned, doctor: 2, alerts: "member_failed no_leader",
 	history: `web-1 failed: .*\nbilling has no leader: web-1 failed`, advised: true,
 }, {
 	name: "killed leader with a successor",
@@ -56,7 +56,7 @@ var troubles = slices.Concat([]trouble{{
 		n.signal("web-1", syscall.SIGKILL)
 		return nil
 	},
-	problems: `^web-1 failed on \S+ \w+ ago and has not rejoined$`, doctor: 1, history: `web-3 leads billing, term 2, after web-1`, leader: "web-3", advised: true,
+	problems: `^web-1 failed on \S+ \w+ ago and has not rejoined$`, doctor: 1, alerts: "member_failed", history: `web-3 leads billing, term 2, after web-1`, leader: "web-3", advised: true,
 }, {
 	name:     "leader that leaves",
 	begin:    func(n *troubleFabric) func() { n.signal("web-1", syscall.SIGTERM); return nil },
@@ -67,12 +67,12 @@ var troubles = slices.Concat([]trouble{{
 		n.signal("web-1", syscall.SIGSTOP)
 		return func() { n.signal("web-1", syscall.SIGCONT) }
 	},
-	problems: `^web-1 failed on \S+ \w+ ago: it is still connected, but does not renew its lease` + orphaned, doctor: 2, alerts: "NobodyLeads",
+	problems: `^web-1 failed on \S+ \w+ ago: it is still connected, but does not renew its lease` + orphaned, doctor: 2, alerts: "member_hung no_leader",
 	history: `(?s)web-1 had no lease for .*billing has no leader.*web-1 leads billing, term 2`,
 }, {
 	name:     "leader that is cut off",
 	begin:    func(n *troubleFabric) func() { n.proxy.Cut(); return n.proxy.Heal },
-	problems: `^web-1 failed [^>]*` + orphaned, doctor: 2, alerts: "NobodyLeads NotConnected",
+	problems: `^web-1 failed [^>]*` + orphaned, doctor: 2, alerts: "member_hung no_leader NotConnected",
 	history: `(?s)web-1 had no lease for \d+ \w+: no connection to NATS.*billing has no leader.*web-1 leads billing, term 2`,
 }, {
 	name: "all killed",
@@ -83,11 +83,11 @@ var troubles = slices.Concat([]trouble{{
 		return nil
 	},
 	problems: `^the fabric has no members left > billing has had no leader .* > 4 of the 4 indices .* > web-\d failed .* > web-\d failed `, doctor: 2,
-	alerts: "IndexNotHeld NobodyLeads", history: `billing has no leader: web-1 failed`, advised: true,
+	alerts: "group_unassigned member_failed no_leader no_members", history: `billing has no leader: web-1 failed`, advised: true,
 }, {
 	name: "server away", inCI: true,
 	begin:    func(n *troubleFabric) func() { n.s.Stop(); return n.s.Start },
-	problems: "away", doctor: 2, finding: `critical +connection`, alerts: "NotConnected",
+	problems: "away", doctor: 2, finding: `critical +connection`, alerts: "nats_unreachable",
 	history: `(?s)2 members had no lease for \d+ \w+: NATS was unreachable\nbilling has no leader: the lease of web-1 expired.*web-1 leads billing, term 2`,
 }, {
 	name: "full disk", inCI: true,
@@ -109,7 +109,7 @@ var troubles = slices.Concat([]trouble{{
 	},
 	problems: `^NATS does not accept writes: its disk is full or faulty > 2 members have had no lease for \w+ > billing has no leader > 4 of the 4 indices`,
 	doctor:   2, finding: `critical +fabric +NATS does not accept writes: its disk is full.*\n((ok|critical|warning +[^m ]| ).*\n)*$`, // and no warning about members
-	alerts: "TakesNoWrites", history: `(?s)2 members had no lease for .*full disk\nbilling has no leader: the lease of web-1 expired`,
+	alerts: "nats_writes_hang", history: `(?s)2 members had no lease for .*full disk\nbilling has no leader: the lease of web-1 expired`,
 }, {
 	name:  "storage limit",
 	setup: func(_ *troubleFabric, o *server.Options) { o.JetStreamMaxStore = 8 << 20 },
@@ -122,7 +122,7 @@ var troubles = slices.Concat([]trouble{{
 		}
 		return func() { js.DeleteStream(n.t.Context(), "other") }
 	},
-	problems: `^NATS does not accept writes: JetStream has reached a storage limit > 2 members`, doctor: 2, alerts: "TakesNoWrites",
+	problems: `^NATS does not accept writes: JetStream has reached a storage limit > 2 members`, doctor: 2, alerts: "nats_storage_full",
 	history: `2 members had no lease for .*a storage limit\nbilling has no leader`,
 }, {
 	name: "no permission",
@@ -137,7 +137,7 @@ var troubles = slices.Concat([]trouble{{
 		deny("$KV.>")
 		return func() { deny() }
 	},
-	problems: `^web-1 on \S+ has had no lease for \w+: NATS denies its writes` + orphaned, doctor: 2, alerts: "NobodyLeads RenewalsLate",
+	problems: `^web-1 on \S+ has had no lease for \w+: NATS denies its writes` + orphaned, doctor: 2, alerts: "member_denied no_leader",
 	history: `(?s)web-1 failed.*billing has no leader.*web-1 leads billing, term \d`,
 }, {
 	name: "two fabrics of one name",
@@ -182,7 +182,7 @@ var troubles = slices.Concat([]trouble{{
 			natstest.Check(n.t, must(n.jetStream().KeyValue(n.t.Context(), "fab_shop_production")).Delete(n.t.Context(), "c.e.reports"))
 		}
 	},
-	problems: `^the record of election reports was not written by natsfabric$`, doctor: 2, alerts: "NobodyLeads", leader: "web-1",
+	problems: `^the record of election reports was not written by natsfabric$`, doctor: 2, alerts: "foreign_record", leader: "web-1",
 }, {
 	name: "index without a worker",
 	begin: func(n *troubleFabric) func() {
@@ -190,7 +190,7 @@ var troubles = slices.Concat([]trouble{{
 		n.until("balance", `holds indices without a worker`, n.procs["look"].log.String)
 		return func() { n.stopProcess("look") }
 	},
-	problems: `^look holds 1 index of default, but runs no worker$`, doctor: 1, history: `look joined`, leader: "web-1",
+	problems: `^look holds 1 index of default, but runs no worker$`, doctor: 1, alerts: "group_member_idle", history: `look joined`, leader: "web-1",
 }, {
 	name: "dead letter",
 	begin: func(n *troubleFabric) func() {
@@ -205,7 +205,7 @@ var troubles = slices.Concat([]trouble{{
 		n.do(0, "send", "picky", "--mode", "durable", "x")
 		return func() { fixed.Store(true) }
 	},
-	problems: `^1 durable message could not be handled`, advised: true, doctor: 1, alerts: "DeadLetters", leader: "web-1",
+	problems: `^1 durable message could not be handled`, advised: true, doctor: 1, alerts: "dead_letters", leader: "web-1",
 }, {
 	name: "mail for nobody",
 	begin: func(n *troubleFabric) func() {
@@ -213,7 +213,7 @@ var troubles = slices.Concat([]trouble{{
 		n.do(0, "send", "absent", "--mode", "durable", "x")
 		return nil
 	},
-	problems: `^1 durable message is waiting for absent, which is not a member$`, advised: true, doctor: 1, leader: "web-1",
+	problems: `^1 durable message is waiting for absent, which is not a member$`, advised: true, doctor: 1, alerts: "mail_undelivered", leader: "web-1",
 }, {
 	name: "replaced pod", inCI: true,
 	begin: func(n *troubleFabric) func() {
@@ -222,7 +222,7 @@ var troubles = slices.Concat([]trouble{{
 		n.signal("pod-a", syscall.SIGKILL)
 		return func() { n.member("pod-b", n.url("u")) }
 	},
-	problems: `^pod-a failed on \S+ \d+s ago and has not rejoined$`, doctor: 1, history: `(?s)pod-a failed.*pod-b joined`, leader: "web-1",
+	problems: `^pod-a failed on \S+ \d+s ago and has not rejoined$`, doctor: 1, alerts: "member_failed", history: `(?s)pod-a failed.*pod-b joined`, leader: "web-1",
 }, {
 	name: "reserved index",
 	begin: func(n *troubleFabric) func() {
@@ -233,7 +233,7 @@ var troubles = slices.Concat([]trouble{{
 		n.stopProcess("1")
 		return nil
 	},
-	problems: `^shards has 1 of 2 indices idle, reserved for the former member 1$`, doctor: 1, alerts: "IndexReserved", leader: "web-1", advised: true,
+	problems: `^shards has 1 of 2 indices idle, reserved for the former member 1$`, doctor: 1, alerts: "group_reserved", leader: "web-1", advised: true,
 }, {
 	name:     "election that was used once",
 	begin:    func(n *troubleFabric) func() { n.do(0, "lead", "migrate", "--wait", "0s", "--", "true"); return nil },
@@ -249,7 +249,7 @@ var troubles = slices.Concat([]trouble{{
 		n.do(4, "lead", "nightly", "-i", "host-a", "--once", "1h", "--", "sh", "-c", `test -e "$0" || exit 4`, fixed)
 		return func() { natstest.Check(n.t, os.WriteFile(fixed, nil, 0o600)) }
 	},
-	problems: `^nightly failed on \S+ \w+ ago with exit code 4$`, doctor: 1, alerts: "JobFailed", advised: true, history: `(?m)^nightly failed on host-a with exit code 4$`, leader: "web-1",
+	problems: `^nightly failed on \S+ \w+ ago with exit code 4$`, doctor: 1, alerts: "job_failed", advised: true, history: `(?m)^nightly failed on host-a with exit code 4$`, leader: "web-1",
 }}, jobTroubles, consumerTroubles, historyTroubles)
 
 // TestTroubles causes each trouble, and checks what status, the dashboard, doctor, the alerts and the history say. It then

@@ -45,8 +45,8 @@ func (s *sharedMetrics) observe(ctx context.Context, to metric.Observer) {
 	of := attribute.String("fabric", s.source.Fabric())
 	for _, sample := range append(s.source.Read(), s.source.ReadFabric(ctx)...) {
 		attributes := []attribute.KeyValue{of}
-		if sample.Label != "" {
-			attributes = append(attributes, attribute.String(sample.Label, sample.LabelValue))
+		for i, label := range sample.Labels {
+			attributes = append(attributes, attribute.String(label, sample.LabelValues[i]))
 		}
 		to.ObserveFloat64(s.instruments[sample.Family], sample.Value, metric.WithAttributes(attributes...))
 	}

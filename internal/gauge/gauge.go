@@ -9,17 +9,19 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/status"
 )
 
-// A Family describes one metric. The metric has one sample for each value of its label.
+// A Family describes one metric. The metric has one sample for each combination of the values of its labels.
 type Family struct {
 	Name    string // without prefix and unit: "lease_remaining"
 	Unit    string // "seconds", or empty
 	Help    string
-	Label   string // the name of its label, or empty
-	Counter bool   // the value only grows
+	Labels  []string // the names of its labels, apart from fabric
+	Counter bool     // the value only grows
 }
 
 // PrometheusName returns the name with the prefix and the suffixes that Prometheus recommends.
@@ -36,33 +38,43 @@ func (f *Family) PrometheusName() string {
 
 // The metrics of one process. In Prometheus, every name has the prefix natsfabric_ and the label fabric.
 var (
-	Connected     = &Family{Name: "connected", Help: "1 while the process is connected to NATS, else 0."}
-	Lease         = &Family{Name: "lease", Unit: "seconds", Help: "The length of the process's lease."}
-	Remaining     = &Family{Name: "lease_remaining", Unit: "seconds", Help: "Time until the lease expires. While renewals are on time, this is more than half of its length."}
-	LeasesLost    = &Family{Name: "leases_lost", Help: "How often the process has lost its lease, and with it its terms, shares and locks.", Counter: true}
-	Members       = &Family{Name: "members", Help: "Members of the fabric in this process's view."}
-	MemberChanges = &Family{Name: "member_changes", Help: "Members that joined, left or failed since this process started serving metrics.", Label: "kind", Counter: true}
-	Leader        = &Family{Name: "leader", Help: "1 if this process leads the election, 0 if it is a candidate.", Label: "election"}
-	GroupIndices  = &Family{Name: "group_indices", Help: "Indices or partitions in the balance group.", Label: "group"}
-	HeldIndices   = &Family{Name: "held_indices", Help: "Indices or partitions that this process holds.", Label: "group"}
-	Sent          = &Family{Name: "messages_sent", Help: "Messages that this process has sent.", Counter: true}
-	Received      = &Family{Name: "messages_received", Help: "Messages that have arrived in the inbox.", Counter: true}
-	MessagesLost  = &Family{Name: "messages_lost", Help: "Messages that were not handled. The reasons are the fields of the same name in fabric.Stats.", Label: "reason", Counter: true}
-	Inbox         = &Family{Name: "inbox_messages", Help: "Messages waiting in the inbox."}
-	InboxLimit    = &Family{Name: "inbox_limit_messages", Help: "The capacity of the inbox."}
+	Connected      = &Family{Name: "connected", Help: "1 while the process is connected to NATS, else 0."}
+	Lease          = &Family{Name: "lease", Unit: "seconds", Help: "The length of the process's lease."}
+	Remaining      = &Family{Name: "lease_remaining", Unit: "seconds", Help: "Time until the lease expires. While renewals are on time, this is more than half of its length."}
+	LeasesLost     = &Family{Name: "leases_lost", Help: "How often the process has lost its lease, and with it its terms, shares and locks.", Counter: true}
+	RenewalFailing = &Family{Name: "renewal_failing", Help: "1 while the process cannot renew its lease, with the problem code of the reason. Absent otherwise.", Labels: []string{"code"}}
+	Members        = &Family{Name: "members", Help: "Members of the fabric in this process's view."}
+	MemberChanges  = &Family{Name: "member_changes", Help: "Members that joined, left or failed since this process started serving metrics.", Labels: []string{"kind"}, Counter: true}
+	Leader         = &Family{Name: "leader", Help: "1 if this process leads the election, 0 if it is a candidate.", Labels: []string{"election"}}
+	GroupIndices   = &Family{Name: "group_indices", Help: "Indices or partitions in the balance group.", Labels: []string{"group"}}
+	HeldIndices    = &Family{Name: "held_indices", Help: "Indices or partitions that this process holds.", Labels: []string{"group"}}
+	Sent           = &Family{Name: "messages_sent", Help: "Messages that this process has sent.", Counter: true}
+	Received       = &Family{Name: "messages_received", Help: "Messages that have arrived in the inbox.", Counter: true}
+	MessagesLost   = &Family{Name: "messages_lost", Help: "Messages that were not handled. The reasons are the fields of the same name in fabric.Stats.", Labels: []string{"reason"}, Counter: true}
+	Inbox          = &Family{Name: "inbox_messages", Help: "Messages waiting in the inbox."}
+	InboxLimit     = &Family{Name: "inbox_limit_messages", Help: "The capacity of the inbox."}
 )
 
 // Process lists the metrics of one process, in the order in which Read returns them.
 var Process = []*Family{
-	Connected, Lease, Remaining, LeasesLost, Members, MemberChanges, Leader, GroupIndices, HeldIndices, Sent, Received, MessagesLost,
+	Connected, Lease, Remaining, LeasesLost, RenewalFailing, Members, MemberChanges, Leader, GroupIndices, HeldIndices, Sent, Received, MessagesLost,
 	Inbox, InboxLimit,
+}
+
+// troubleCodes names the reasons why renewals fail. Package status uses the same codes if all members are affected.
+var troubleCodes = map[kv.Trouble]status.Code{
+	kv.Away:       status.CodeNATSUnreachable,
+	kv.Unanswered: status.CodeNATSWritesHang,
+	kv.NoRoom:     status.CodeNATSStorageFull,
+	kv.Denied:     status.CodeNATSWriteDenied,
+	kv.Unserved:   status.CodeNATSNoQuorum,
 }
 
 // A Sample is one value of a metric.
 type Sample struct {
 	*Family
-	LabelValue string
-	Value      float64
+	Value       float64
+	LabelValues []string // in the order of Labels
 }
 
 // A Source reads the metrics of a node. It is safe for concurrent use.
@@ -92,37 +104,40 @@ func Label(cluster, env string) string { return cluster + "/" + env }
 // Read returns the metrics of the process. It does no I/O. It omits the lease metrics of a passive node,
 // and the inbox metrics of a node without an inbox.
 func (s *Source) Read() (all []Sample) {
-	add := func(f *Family, of string, v float64) { all = append(all, Sample{f, of, v}) }
+	add := func(f *Family, v float64, labels ...string) { all = append(all, Sample{f, v, labels}) }
 	host, stats, inbox := inside.Host(s.node), s.node.Stats(), s.node.Inbox()
-	add(Connected, "", boolValue(host.Messages.IsConnected() && host.Control.IsConnected()))
+	add(Connected, boolValue(host.Messages.IsConnected() && host.Control.IsConnected()))
 	if st, _ := host.Session.State(); !errors.Is(st.Err, lease.ErrPassive) {
-		add(Lease, "", s.node.Lease().Seconds())
-		add(Remaining, "", s.node.LeaseLeft().Seconds())
-		add(LeasesLost, "", float64(host.Session.Losses()))
+		add(Lease, s.node.Lease().Seconds())
+		add(Remaining, s.node.LeaseLeft().Seconds())
+		add(LeasesLost, float64(host.Session.Losses()))
+		if code, failing := troubleCodes[host.Session.Trouble()]; failing {
+			add(RenewalFailing, 1, string(code))
+		}
 	}
 	view, _ := host.Members.View()
-	add(Members, "", float64(len(view.Members)))
+	add(Members, float64(len(view.Members)))
 	changed := s.countMemberChanges(view)
-	add(MemberChanges, "joined", float64(changed.joined))
-	add(MemberChanges, "left", float64(changed.left))
-	add(MemberChanges, "failed", float64(changed.failed))
+	add(MemberChanges, float64(changed.joined), "joined")
+	add(MemberChanges, float64(changed.left), "left")
+	add(MemberChanges, float64(changed.failed), "failed")
 	for name, leads := range host.Session.Leads() {
-		add(Leader, name, boolValue(leads))
+		add(Leader, boolValue(leads), name)
 	}
 	for _, d := range host.Session.Duties() {
-		add(GroupIndices, d.Group, float64(d.Total))
-		add(HeldIndices, d.Group, float64(d.Held))
+		add(GroupIndices, float64(d.Total), d.Group)
+		add(HeldIndices, float64(d.Held), d.Group)
 	}
-	add(Sent, "", float64(stats.Sent))
-	add(Received, "", float64(stats.Received))
-	add(MessagesLost, "undeliverable", float64(stats.Undeliverable))
-	add(MessagesLost, "rejected", float64(stats.Rejected))
-	add(MessagesLost, "dropped", float64(stats.Dropped))
-	add(MessagesLost, "expired", float64(stats.Expired))
-	add(MessagesLost, "invalid", float64(stats.Invalid))
+	add(Sent, float64(stats.Sent))
+	add(Received, float64(stats.Received))
+	add(MessagesLost, float64(stats.Undeliverable), "undeliverable")
+	add(MessagesLost, float64(stats.Rejected), "rejected")
+	add(MessagesLost, float64(stats.Dropped), "dropped")
+	add(MessagesLost, float64(stats.Expired), "expired")
+	add(MessagesLost, float64(stats.Invalid), "invalid")
 	if !inbox.Off {
-		add(Inbox, "", float64(stats.Waiting))
-		add(InboxLimit, "", float64(inbox.Messages))
+		add(Inbox, float64(stats.Waiting))
+		add(InboxLimit, float64(inbox.Messages))
 	}
 	return all
 }

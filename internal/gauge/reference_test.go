@@ -35,14 +35,14 @@ limit the load on the server.`, maxFabricReaders)
 func reference() string {
 	var page strings.Builder
 	section := func(title, intro string, families []*Family) {
-		fmt.Fprintf(&page, "\n## %s\n\n%s\n\n| Metric | Type | Label | Meaning |\n|---|---|---|---|\n", title, intro)
+		fmt.Fprintf(&page, "\n## %s\n\n%s\n\n| Metric | Type | Labels | Meaning |\n|---|---|---|---|\n", title, intro)
 		for _, f := range families {
 			kind, label := "gauge", ""
 			if f.Counter {
 				kind = "counter"
 			}
-			if f.Label != "" {
-				label = "`" + f.Label + "`"
+			if len(f.Labels) > 0 {
+				label = "`" + strings.Join(f.Labels, "`, `") + "`"
 			}
 			fmt.Fprintf(&page, "| `%s` | %s | %s | %s |\n", f.PrometheusName(), kind, label, f.Help)
 		}

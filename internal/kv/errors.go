@@ -35,6 +35,9 @@ var (
 	ErrNoRoom = errors.New("no room in JetStream")
 	// ErrUnwritable means that the server cannot write to its store. Its disk may be full.
 	ErrUnwritable = errors.New("the server cannot write to its store")
+	// ErrNoLeader means that the bucket or the JetStream cluster has no leader, because a majority of the
+	// servers is down or an election is in progress.
+	ErrNoLeader = errors.New("JetStream has no leader")
 	// ErrNoJetStream means that the account has no JetStream.
 	ErrNoJetStream = errors.New("no JetStream")
 	// ErrOldServer means that the JetStream API level is below 1.
@@ -134,6 +137,7 @@ const (
 	codeStoreFailed      = 10077 // a limit of the stream
 	codeNotEnabled       = 10076
 	codeBytesRequired    = 10113
+	codeStreamOffline    = 10118 // all servers with a replica are down
 	codeNoLimits         = 10120
 	codeStreamTooLarge   = 10122
 	codeInFlight         = 10164
@@ -150,6 +154,8 @@ func (e *apiError) Is(target error) bool {
 		return target == ErrNoBucket
 	case codeInsufficient, codeStoreFailed:
 		return target == ErrNoRoom
+	case codeTemporarilyDown, codeStreamOffline:
+		return target == ErrNoLeader
 	case codeCreateFailed:
 		return target == ErrUnwritable
 	case codeNotEnabled, codeNotEnabledForAcc:

@@ -74,9 +74,7 @@ func newCollector(families []*gauge.Family, fixed prometheus.Labels, read func()
 		if fixed == nil {
 			labels = append(labels, "fabric")
 		}
-		if f.Label != "" {
-			labels = append(labels, f.Label)
-		}
+		labels = append(labels, f.Labels...)
 		c.descs[f] = prometheus.NewDesc(f.PrometheusName(), f.Help, labels, fixed)
 	}
 	return c
@@ -101,9 +99,7 @@ func (c *collector) Collect(metrics chan<- prometheus.Metric) {
 		if c.constLabels == nil {
 			labels = append(labels, fabric)
 		}
-		if s.Label != "" {
-			labels = append(labels, s.LabelValue)
-		}
+		labels = append(labels, s.LabelValues...)
 		metrics <- prometheus.MustNewConstMetric(c.descs[s.Family], kind, s.Value, labels...)
 	}
 }

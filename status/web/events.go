@@ -133,6 +133,8 @@ func outageReason(err error) string {
 	switch {
 	case errors.Is(err, fabric.ErrDisconnected):
 		return "the connection to NATS was lost"
+	case errors.Is(err, status.ErrNoQuorum):
+		return status.ErrNoQuorum.Error()
 	case errors.Is(err, fabric.ErrConnClosed):
 		return "this process has left the fabric"
 	}
