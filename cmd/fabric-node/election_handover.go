@@ -9,6 +9,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 )
@@ -22,8 +23,8 @@ waiting candidate, and print the new leader. The old leader stops its work first
 fabric-node lead without --retry, it exits with code 75.
 
 The exit code is 4 if there is no leader or no such candidate, and 1 if a different process
-took over. It is 5 if the leader needs longer than --timeout to stop its work; the handover
-then continues.`,
+took over. It is 5 if the leader needs longer than 25s or --timeout to stop its work; the
+handover then continues.`,
 		Example: `  fabric-node election transfer -k shop billing web-2
   fabric-node election transfer -k shop billing   # to the highest priority`,
 		Args: cli.Exactly(1, 2, "NAME [PID]"),
@@ -76,8 +77,8 @@ stops its work first. If it is still a candidate afterwards, it gives the others
 take over. A fabric-node lead without --retry exits with code 75. A running job is resumed
 on another host; to end the run instead, use job cancel.
 
-The exit code is 4 if there is no leader. It is 5 if the leader needs longer than --timeout
-to stop its work; it then resigns later.`,
+The exit code is 4 if there is no leader. It is 5 if the leader needs longer than 25s or
+--timeout to stop its work; it then resigns later.`,
 		Example: `  fabric-node election resign -k shop billing`,
 		Args:    cli.Exactly(1, 1, "NAME"),
 		RunE: a.OneShot(func(ctx context.Context, args []string) error {
@@ -95,10 +96,11 @@ to stop its work; it then resigns later.`,
 // askLeader sends a request to the leader of the election name, and prints the process that ask returns.
 func askLeader(ctx context.Context, a *cli.App, name string, ask func(*election.Election, context.Context) (election.Leader, error)) error {
 	return a.ObserveElection(ctx, name, func(node *fabric.Node, e *election.Election) error {
-		ctx, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
+		timeout := process.StopWaitTimeout(a.Opts)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 
-		stop := a.IfSlow("waiting up to %v for the leader of %s to stop its work", a.Opts.Timeout, name)
+		stop := a.IfSlow("waiting up to %v for the leader of %s to stop its work", timeout, name)
 		l, err := ask(e, ctx)
 		stop()
 		show := a.Command("election show %s", name)
@@ -108,7 +110,7 @@ func askLeader(ctx context.Context, a *cli.App, name string, ask func(*election.
 		case errors.Is(err, context.DeadlineExceeded):
 			return &exit.Error{
 				Code: exit.Timeout,
-				Err:  fmt.Errorf("the leader of %s has not stepped down within %v; the request is not withdrawn, so it may still do so", name, a.Opts.Timeout),
+				Err:  fmt.Errorf("the leader of %s has not stepped down within %v; the request is not withdrawn, so it may still do so", name, timeout),
 				Hint: "use a longer --timeout next time; to see the outcome: " + show,
 			}
 		case err != nil:

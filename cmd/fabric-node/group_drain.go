@@ -11,6 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/status"
 )
@@ -94,7 +95,7 @@ func setDrained(ctx context.Context, a *cli.App, group, pid string, drained bool
 		return err
 	}
 	return a.Observe(ctx, func(node *fabric.Node) (err error) {
-		limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout+2*a.Opts.TTL) // a strict group may wait for a lease
+		limited, cancel := context.WithTimeout(ctx, process.StopWaitTimeout(a.Opts)+2*a.Opts.TTL) // a strict group may wait for a lease
 		defer cancel()
 		if drained {
 			err = balance.Evict(limited, node, group, fabric.PID(pid), func(left int) { a.Note("indices or partitions that %s still holds: %d", pid, left) })

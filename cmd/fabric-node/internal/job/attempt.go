@@ -143,24 +143,54 @@ type permit interface {
 	Valid() bool
 }
 
-// supervise runs the command with more variables in its environment, and applies --on-loss when p ends. release is
-// called if the command then keeps running.
+// supervise runs the command with more variables in its environment, for as long as p allows. When ctx is done, the command may
+// take its time. release is called if --on-loss lets the command continue without p.
+//
+// The result carries the command's exit code, except that it is 75 if the command was stopped because p ended. For a job, exit
+// code 0 counts even then, because the work is done.
 func (s *supervisor) supervise(ctx context.Context, p permit, release func(), more ...string) error {
 	if !p.Valid() { // this process was paused, or the machine slept
 		<-p.Context().Done()
 		return exit.LeadershipLost(context.Cause(p.Context()))
 	}
-	var stdin io.Reader
-	if s.stdin {
-		stdin = s.app.Stdin
-	}
+	stdin, done := s.commandInput()
+	defer done()
 	env := append(os.Environ(), "FABRIC_PID="+string(s.member.Node().PID())) // if a name occurs twice, the last value counts
-	c, err := process.Start(s.app.Log, s.argv, append(env, more...), stdin, s.app.RawOut, s.app.RawErr)
-	if err != nil {
-		return startError{err}
-	}
-	return process.Supervise(ctx, s.app, c, process.Supervision{
-		Term: p.Context(), OnLoss: s.onLoss, Grace: s.grace, GraceAfterLoss: max(s.termGrace()-process.KillTime, 0), Job: s.isJob,
-		Release: release,
+	result := process.Run(p.Context(), s.app, process.Spec{
+		Argv: s.argv, Env: append(env, more...), Stdin: stdin, Grace: s.grace, Shutdown: ctx, OnLoss: s.onLoss, Release: release,
 	})
+	switch {
+	case result.Outcome == process.NotStarted:
+		return startError{result.Cause}
+	case result.Outcome == process.Exited, result.KillError() != nil:
+		return result.Err(ctx)
+	case s.isJob && result.Code == exit.OK:
+		return nil
+	case errors.Is(result.Cause, election.ErrCanceled):
+		return &exit.Error{Code: exit.Lost, Err: result.Cause}
+	}
+	return exit.LeadershipLost(result.Cause)
+}
+
+// commandInput returns the stdin of the command, or nil. The caller must call done when the command is gone.
+func (s *supervisor) commandInput() (stdin io.Reader, done func()) {
+	switch {
+	case s.stdin:
+		return s.app.Stdin, func() {}
+	case !s.takesInput:
+		return nil, func() {}
+	}
+	if file, done := process.RedirectedFile(s.app.Stdin); file != nil {
+		return file, done
+	}
+	s.warnOfIgnoredInput()
+	return nil, s.warnOfIgnoredInput // a slow writer may have written something by then
+}
+
+// warnOfIgnoredInput warns, once, if data is waiting in a pipe that the command does not get.
+func (s *supervisor) warnOfIgnoredInput() {
+	if !s.warnedOfInput && process.HasPipedData(s.app.Stdin) {
+		s.warnedOfInput = true
+		s.app.Log.Warn("the command does not get the data that is piped to stdin; to pass it on, use --stdin; to silence this, add </dev/null")
+	}
 }

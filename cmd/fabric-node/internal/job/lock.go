@@ -11,6 +11,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/lock"
 )
@@ -26,11 +27,11 @@ its processes have exited. Waiters are served first come, first served. NAME is 
 up to 512 bytes, and leaves nothing behind when the lock is free. Locks are separate from
 elections, so lock and lead do not exclude each other.
 
-If the lock is lost, COMMAND and its child processes get SIGTERM, and SIGKILL after --grace,
-before anyone else can get it. A holder that crashes keeps the lock for its --ttl. A
-fabric-node that is paused cannot stop COMMAND, so have the systems that COMMAND writes to
-check $FABRIC_LOCK_TOKEN, which rises with each holder of a slot. $FABRIC_LOCK_SLOT is a
-number from 1 to --limit.
+If the lock is lost, COMMAND and its child processes get SIGTERM, and then SIGKILL, before
+anyone else can get it. A holder that crashes keeps the lock for its --ttl. A fabric-node
+that is paused cannot stop COMMAND, so have the systems that COMMAND writes to check
+$FABRIC_LOCK_TOKEN, which rises with each holder of a slot. $FABRIC_LOCK_SLOT is a number
+from 1 to --limit.
 
 The exit code is that of COMMAND, or 5 if --wait has passed, 75 if the lock was lost, 125 if
 fabric-node failed, 128+n after signal n, and 2 to 4 before COMMAND was started.
@@ -58,7 +59,7 @@ Guide: docs/locks.md`,
 	a.Opts.BindBucket(fs)
 	fs.IntVar(&f.lockLimit, "limit", 1, "allow up to `N` holders at a time; if the processes disagree, the lowest applies")
 	fs.DurationVar(&f.wait, "wait", 0, "exit with code 5 if the lock is not free within this time, which includes waiting for NATS; 0s tries once (default: wait indefinitely)")
-	fs.DurationVar(&f.grace, "grace", time.Second, graceHelp)
+	process.BindGrace(fs, graceHelp)
 	fs.Var(&f.onLoss, "on-loss", onLossHelp)
 	fs.BoolVar(&f.stdin, "stdin", false, stdinHelp)
 	cli.GroupFlags(fs, "Lock flags", "limit", "wait")
@@ -74,7 +75,7 @@ func (s *supervisor) runLocked(ctx context.Context) error {
 		return exit.Interrupted(ctx, err)
 	}
 	release := func() {
-		if errors.Is(context.Cause(held.Context()), lock.ErrLost) { // NATS is probably unreachable, so do not wait for it
+		if errors.Is(context.Cause(fabric.Held(held.Context())), lock.ErrLost) { // NATS is probably unreachable, so do not wait for it
 			s.member.ShortenLeaveTimeout()
 			return
 		}
@@ -96,7 +97,7 @@ func (s *supervisor) runLocked(ctx context.Context) error {
 // acquireLock waits for the lock, as long as --wait allows.
 func (s *supervisor) acquireLock() (*lock.Lock, error) {
 	ctx := s.member.Context()
-	locks, err := lock.New(s.member.Node(), lock.Config{Limit: s.lockLimit, Grace: s.termGrace()})
+	locks, err := lock.New(s.member.Node(), lock.Config{Limit: s.lockLimit, Grace: s.grace.Margin()})
 	if err != nil {
 		return nil, err
 	}

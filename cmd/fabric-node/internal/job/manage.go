@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
@@ -83,7 +83,7 @@ one is already in progress, and 4 if there is no such job or no host for it.`,
 	})
 	cmd.SetFlagErrorFunc(flagError(1, runUsage))
 	cmd.Flags().StringVar(&f.label, "label", "", labelHelp)
-	cmd.Flags().DurationVar(&f.grace, "grace", time.Second, graceHelp)
+	process.BindGrace(cmd.Flags(), graceHelp)
 	return cmd
 }
 
@@ -92,11 +92,11 @@ func newCancel(a *cli.App) *cobra.Command {
 		Use:   "cancel NAME",
 		Short: "End the current run of a job",
 		Long: `End the current run of the job NAME, on whichever host it runs. The command gets SIGTERM,
-and SIGKILL after that host's --grace. No other host resumes the run, and the job runs again
-at its next time. The checkpoint is kept for job run.
+and SIGKILL after 20s or that host's --grace. No other host resumes the run, and the job
+runs again at its next time. The checkpoint is kept for job run.
 
 The exit code is 4 if the job does not exist or is not running. It is 5 if the command needs
-longer than --timeout to stop; the cancellation then continues.`,
+longer than 25s or --timeout to stop; the cancellation then continues.`,
 		Example: `  fabric-node job cancel -k shop backup`,
 		Args:    cli.Exactly(1, 1, "NAME"),
 		RunE:    a.OneShot(func(ctx context.Context, args []string) error { return cancelRun(ctx, a, args[0]) }),
@@ -105,9 +105,10 @@ longer than --timeout to stop; the cancellation then continues.`,
 
 func cancelRun(ctx context.Context, a *cli.App, name string) error {
 	return a.ObserveElection(ctx, name, func(_ *fabric.Node, e *election.Election) error {
-		limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
+		timeout := process.StopWaitTimeout(a.Opts)
+		limited, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		stop := a.IfSlow("waiting up to %v for %s to stop", a.Opts.Timeout, name)
+		stop := a.IfSlow("waiting up to %v for %s to stop", timeout, name)
 		run, err := e.AskCancel(limited)
 		stop()
 		show := a.Command("job show %s", name)
@@ -120,7 +121,7 @@ func cancelRun(ctx context.Context, a *cli.App, name string) error {
 		case errors.Is(err, errors.ErrUnsupported):
 			return &exit.Error{Code: exit.Failed, Err: err, Hint: "kill the job's command on " + run.Host}
 		case errors.Is(err, context.DeadlineExceeded):
-			return (&exit.Error{Code: exit.Timeout, Err: fmt.Errorf("%s has not stopped within %v, but may still do so", name, a.Opts.Timeout)}).See(show)
+			return (&exit.Error{Code: exit.Timeout, Err: fmt.Errorf("%s has not stopped within %v, but may still do so", name, timeout)}).See(show)
 		case err != nil:
 			return err
 		case !a.Table():

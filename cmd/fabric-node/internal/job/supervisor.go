@@ -29,7 +29,6 @@ import (
 
 // flags holds the flags of lead, cron and lock.
 type flags struct {
-	grace     time.Duration
 	wait      time.Duration
 	waitGiven bool // --wait was given
 	period    time.Duration
@@ -58,6 +57,12 @@ type supervisor struct {
 	isJob          bool          // the command is a job, and this process a guest
 	connectTimeout time.Duration // how long a job waits for a server by default
 
+	// The fields below are set by checkFlags.
+	grace      process.Grace
+	takesInput bool // the subcommand has the flag --stdin
+
+	warnedOfInput bool // the log has said that stdin is ignored
+
 	// The fields below are set when the process has joined.
 	member    *events.Member
 	elections []*election.Election // the election called name, or one for each of its slots
@@ -71,17 +76,18 @@ func newSupervisor(a *cli.App, f flags, name string, argv []string) *supervisor 
 
 // checkFlags adjusts the defaults to the flags that were given, and then validates the command line.
 func (s *supervisor) checkFlags(fs *pflag.FlagSet) error {
-	if s.isJob && !s.app.Opts.TTLGiven && fs.Changed("grace") {
-		s.app.Opts.TTL = min(s.app.Opts.TTL+2*min(max(s.grace, 0), fabric.MaxLease), fabric.MaxLease)
+	if grace, given := process.GivenGrace(fs); given && s.isJob && !s.app.Opts.TTLGiven && grace >= 0 && grace < fabric.MaxLease/2 {
+		s.app.Opts.TTL = min(s.app.Opts.TTL+2*grace, fabric.MaxLease)
 	}
+	s.takesInput = fs.Lookup("stdin") != nil
 	s.waitGiven = fs.Changed("wait")
-	ttl := s.app.Opts.TTL
-	if !fs.Changed("grace") {
-		s.grace = min(s.grace, ttl/3-process.KillTime)
+	var err error
+	maxMargin := (s.app.Opts.TTL - 1) / 2 // the limit of election.Config.Grace and lock.Config.Grace
+	if s.grace, err = process.ParseGrace(fs, process.DefaultLoss(s.app.Opts.TTL), maxMargin); err != nil {
+		return err
 	}
+	s.grace.Loss = min(s.grace.Loss, maxMargin-process.KillTime)
 	switch {
-	case s.grace < 0 || s.grace >= ttl/2:
-		return exit.Usagef("--grace %v: it must be less than half of --ttl %v", s.grace, ttl)
 	case s.wait < 0:
 		return exit.Usagef("--wait %v: it cannot be negative", s.wait)
 	case s.period < 0:
@@ -135,11 +141,6 @@ func (s *supervisor) electionNames() (names []string) {
 
 // commandLabel returns what the fabric shows as the command of the job.
 func (s *supervisor) commandLabel() string { return cmp.Or(s.label, redactCommand(s.argv)) }
-
-// termGrace returns the value for election.Config.Grace: the command's grace period, and time for SIGKILL.
-func (s *supervisor) termGrace() time.Duration {
-	return min(s.grace+process.KillTime, (s.app.Opts.TTL-1)/2)
-}
 
 // run checks the command line, joins, calls work, and leaves.
 func (s *supervisor) run(ctx context.Context, fs *pflag.FlagSet, work func(context.Context) error) error {
@@ -216,7 +217,7 @@ func (s *supervisor) runAsMember(ctx context.Context, ep cli.Endpoint, out *even
 }
 
 func (s *supervisor) createElections() error {
-	cfg := election.Config{Grace: s.termGrace(), Priority: s.priority, Preempt: s.preempt, MaxLate: s.maxLate, Logger: s.app.Log}
+	cfg := election.Config{Grace: s.grace.Margin(), Priority: s.priority, Preempt: s.preempt, MaxLate: s.maxLate, Logger: s.app.Log}
 	if s.maxLate > 0 { // the time spent waiting for NATS does not make a run missed
 		cfg.MaxLate = max(s.maxLate, time.Since(s.startedAt))
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/events"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
@@ -39,7 +40,7 @@ type bridge struct {
 	node          *fabric.Node
 	member        *events.Member
 	output        *cli.AsyncWriter
-	grace         time.Duration
+	grace         process.Grace
 	maxUnanswered int // messages that may await an answer at a time; 0 means no limit
 
 	commandCtx     context.Context // outlives a signal, so that commands in flight can finish

@@ -4,14 +4,13 @@ import (
 	"context"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/events"
-	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/election"
 )
 
 // campaign runs for leader on behalf of the program, until the program resigns.
 func (b *bridge) campaign(cmd *command) {
 	b.enqueue(cmd.role().queueName(), cmd, b.app.Opts.Timeout, func(ctx context.Context) (Result, error) {
-		e, err := election.New(b.node, election.Config{Name: cmd.Name, Priority: cmd.Priority, Grace: b.grace + process.KillTime, Logger: b.app.Log})
+		e, err := election.New(b.node, election.Config{Name: cmd.Name, Priority: cmd.Priority, Grace: b.grace.Margin(), Logger: b.app.Log})
 		if err != nil {
 			return Result{}, err
 		}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
-	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/workerpool"
 )
 
@@ -46,7 +45,7 @@ func (b *bridge) runGroup(ctx, work context.Context, active *activeRole, cfg bal
 		b.emitShare(active, s)
 	}
 	if active.isStrict {
-		cfg.Grace = b.grace + process.KillTime
+		cfg.Grace = b.grace.Margin()
 		cfg.OnRevoke = func(_ context.Context, indices []int) { // the callback's context would be canceled too early
 			<-active.started
 			b.revokeGrants(active, indices)

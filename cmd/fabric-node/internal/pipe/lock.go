@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
-	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/lock"
 )
 
@@ -22,7 +21,7 @@ func (b *bridge) acquireLock(cmd *command) {
 		if err := lock.CheckName(cmd.Lock); err != nil {
 			return Result{}, exit.Usagef("\"lock\": %w", err)
 		}
-		locker, err := lock.New(b.node, lock.Config{Limit: cmd.Limit, Grace: b.grace + process.KillTime})
+		locker, err := lock.New(b.node, lock.Config{Limit: cmd.Limit, Grace: b.grace.Margin()})
 		if errors.Is(err, lock.ErrConfig) {
 			return Result{}, exit.Usagef("%w", err)
 		}

@@ -184,7 +184,7 @@ func (b *bridge) revokeGrants(active *activeRole, indices []int) {
 	ev := StopEvent{Type: "stop"}
 	b.updateGrants(func(table *grantTable) {
 		ev.Re = table.addPending(pending)
-		if left, has := table.timeLeft(active.role); has && left <= b.grace+process.KillTime {
+		if left, has := table.timeLeft(active.role); has && left <= b.grace.Margin() {
 			ev.WithinMS = new(max(left-process.KillTime, 0).Milliseconds())
 		}
 	})

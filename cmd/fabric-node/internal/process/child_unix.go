@@ -9,6 +9,8 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 const sigContinue = syscall.SIGCONT
@@ -57,4 +59,30 @@ func groupGone(pgid int) bool {
 	}
 	err := syscall.Kill(-pgid, 0)
 	return errors.Is(err, syscall.ESRCH) || errors.Is(err, syscall.EPERM) && onlyZombies(pgid)
+}
+
+// notifyOfUserSignals returns a channel that receives SIGUSR1 and SIGUSR2, until stop is called.
+func notifyOfUserSignals() (signals <-chan os.Signal, stop func()) {
+	received := make(chan os.Signal, 4) // when it is full, further signals are dropped, as the kernel drops repeated ones
+	signal.Notify(received, syscall.SIGUSR1, syscall.SIGUSR2)
+	return received, func() { signal.Stop(received) }
+}
+
+// forward sends sig to the command's own process, unless that is known to have no handler, and would be ended by it.
+func (c *child) forward(sig os.Signal) {
+	if number, _ := sig.(syscall.Signal); !handlesSignal(c.pid, number) {
+		c.log.Warn("the signal is not forwarded, because the command does not handle it", "signal", sig)
+		return
+	}
+	if err := c.first.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
+		c.log.Error("cannot send the signal to the command", "signal", sig, "err", err)
+	}
+}
+
+// unreadBytes returns how many bytes wait in a pipe or a socket, or 0 if that is not known.
+func unreadBytes(file *os.File) (n int) {
+	if conn, err := file.SyscallConn(); err == nil {
+		_ = conn.Control(func(fd uintptr) { n, _ = unix.IoctlGetInt(int(fd), ioctlUnreadBytes) })
+	}
+	return n
 }

@@ -24,7 +24,7 @@ var adoptOrphans = sync.OnceFunc(func() {
 
 // execChildren holds the children that os/exec will reap, and that reap must leave alone.
 var execChildren = struct {
-	sync.Mutex // also held during Start and reap, so that no PID is reused meanwhile
+	sync.Mutex // also held during startChild and reap, so that no PID is reused meanwhile
 	pids       map[int]bool
 }{pids: map[int]bool{}}
 
@@ -86,7 +86,7 @@ func reap() {
 // It misses an orphan that left its group and dropped the mark (env -i, sudo) before the first scan, a
 // process whose ancestors are hidden by hidepid, and a process that keeps forking faster than /proc can be
 // read.
-func (c *Child) strayGroups() (groups []int) {
+func (c *child) strayGroups() (groups []int) {
 	own, self, table := unix.Getpgrp(), os.Getpid(), processTable()
 	c.scanUncertain = false
 	for _, p := range table {
@@ -103,12 +103,12 @@ func (c *Child) strayGroups() (groups []int) {
 }
 
 // isDescendant reports whether p descends from this process through a process that belongs to the command.
-func (c *Child) isDescendant(p proc, table map[int]proc) bool {
+func (c *child) isDescendant(p proc, table map[int]proc) bool {
 	self, found := os.Getpid(), false
 	for range table { // the entries are read at different moments, so the table may have a cycle
 		found = found || p.pid == c.pid || c.groups[p.group]
 		if p.parent == self {
-			return found || c.hasMark(p.pid)
+			return found || hasMark(p.pid, c.mark)
 		}
 		next, ok := table[p.parent]
 		if !ok {
@@ -119,14 +119,50 @@ func (c *Child) isDescendant(p proc, table map[int]proc) bool {
 	return false
 }
 
-func (c *Child) hasMark(pid int) bool {
+// hasMark reports whether the environment of a process contains mark.
+func hasMark(pid int, mark string) bool {
 	env, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/environ")
-	return err == nil && bytes.Contains(env, []byte(c.mark))
+	return err == nil && bytes.Contains(env, []byte(mark))
+}
+
+// processNames returns the distinct names of the command's processes. Their arguments may be secret.
+func (c *child) processNames() (names []string) {
+	groups := c.liveGroups()
+	for _, p := range processTable() {
+		if !p.zombie && slices.Contains(groups, p.group) {
+			names = append(names, p.name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// abandonedProcesses returns the running processes that are in one of the groups or have the mark, and their descendants. It is
+// for the keeper, which is not their ancestor.
+func abandonedProcesses(groups map[int]bool, mark string) (pids []int) {
+	table, roots := processTable(), map[int]bool{}
+	for pid, p := range table {
+		roots[pid] = groups[p.group] || hasMark(pid, mark)
+	}
+	for pid, p := range table {
+		ancestor := pid
+		for range table { // the table may have a cycle
+			if roots[ancestor] || ancestor == 0 {
+				break
+			}
+			ancestor = table[ancestor].parent
+		}
+		if roots[ancestor] && !p.zombie {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
 }
 
 // A proc is an entry of the process table.
 type proc struct {
 	pid, parent, group int
+	name               string
 	zombie             bool // it has exited, and is not reaped yet
 	noEnviron          bool // its environment is not visible, as in the middle of exec
 }
@@ -159,7 +195,8 @@ func processTable() map[int]proc {
 		// The first thread may have ended before the others: then the process still runs.
 		ended := (fields[0][0] == 'Z' || fields[0][0] == 'X') && number(17) <= 1
 		bare := !ended && len(fields) > envEndField && number(envEndField) == 0
-		table[pid] = proc{pid, number(1), number(2), ended, bare}
+		program := text[bytes.IndexByte(text, '(')+1 : bytes.LastIndexByte(text, ')')]
+		table[pid] = proc{pid, number(1), number(2), string(program), ended, bare}
 	}
 	return table
 }

@@ -31,7 +31,7 @@ type terminal struct {
 
 // lendTerminal lends the command the terminal whenever the command needs it, until stop is closed. It then
 // takes the terminal back, and reports whether the command had it. Without a terminal it returns at once.
-func (c *Child) lendTerminal(stop <-chan struct{}) (had bool) {
+func (c *child) lendTerminal(stop <-chan struct{}) (had bool) {
 	fd, err := unix.Open("/dev/tty", unix.O_RDWR|unix.O_NOCTTY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return false // there is no terminal
@@ -61,7 +61,7 @@ func (c *Child) lendTerminal(stop <-chan struct{}) (had bool) {
 
 // handleStop lends the terminal to a command that is paused because it needs it. If the command was
 // suspended while it had the terminal, handleStop suspends this process too.
-func (tty *terminal) handleStop(c *Child) {
+func (tty *terminal) handleStop(c *child) {
 	switch sig := stopSignal(c.pid); {
 	case sig == syscall.SIGTTIN, sig == syscall.SIGTTOU:
 		owner, err := unix.IoctlGetInt(tty.fd, unix.TIOCGPGRP)
@@ -84,7 +84,7 @@ func (tty *terminal) handleStop(c *Child) {
 	}
 }
 
-func (tty *terminal) lend(c *Child) {
+func (tty *terminal) lend(c *child) {
 	if tty.savedState == nil {
 		tty.savedState, _ = term.GetState(tty.fd)
 	}

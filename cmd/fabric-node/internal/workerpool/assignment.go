@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/balance"
-	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -28,55 +28,46 @@ func (p *pool) attachGroup(share func() balance.Share, token func(int) (uint64, 
 	close(p.joined)
 }
 
-// watchForLoss stops all workers as soon as the member loses its indices. The group's callbacks cannot do
-// that, because they may still be waiting for an earlier stop. It returns when the group has ended.
-func (p *pool) watchForLoss(ctx context.Context, g *balance.Group) {
-	for s := range g.Shares(ctx) {
-		if s.First < 0 {
-			p.cancelWorkersIfLost()
-		}
-	}
-}
-
-// cancelWorkersIfLost stops all workers, unless the member has regained indices.
-func (p *pool) cancelWorkersIfLost() {
+// recordLease is the group's OnAssign. It records the context that ends when the member must stop all work. The workers watch that
+// themselves, because the group's callbacks may be waiting for one of them to finish.
+func (p *pool) recordLease(ctx context.Context, _ []int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.cancelWorkers != nil && p.share().First < 0 {
-		p.cancelWorkers()
-		p.stable = false
-	}
+	p.lease = fabric.Held(ctx)
 }
 
-// awaitOwnership waits until the member holds the index of w's assignment under the same total, and returns
-// the environment for the command. If a change makes that impossible, w gets a new assignment or ctx is
-// canceled.
-func (p *pool) awaitOwnership(ctx context.Context, w *worker) (env []string, ok bool) {
+// liveLease returns the context of recordLease, or nil if there is none or it has ended.
+func (p *pool) liveLease() context.Context {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.lease == nil || p.lease.Err() != nil {
+		return nil
+	}
+	return p.lease
+}
+
+// awaitOwnership waits until the member holds the index of w's assignment under the same total. It returns the
+// environment for the command, and the lease under which it runs. If a change makes that impossible, w gets a
+// new assignment or ctx is canceled.
+func (p *pool) awaitOwnership(ctx context.Context, w *worker) (env []string, lease context.Context, ok bool) {
 	select {
 	case <-p.joined:
 	case <-ctx.Done():
-		return nil, false
+		return nil, nil, false
 	}
 	for {
-		d := w.assignment.Load()
-		if now := p.share(); now.First >= 0 && now.Has(d.index) && now.Total == d.total {
+		d, lease := w.assignment.Load(), p.liveLease()
+		if now := p.share(); lease != nil && now.First >= 0 && now.Has(d.index) && now.Total == d.total {
 			token, err := p.token(d.index)
 			switch {
 			case err == nil:
-				return append(slices.Clone(d.env), fmt.Sprint("FABRIC_WORKER_TOKEN=", token)), ctx.Err() == nil
+				return append(slices.Clone(d.env), fmt.Sprint("FABRIC_WORKER_TOKEN=", token)), lease, ctx.Err() == nil
 			case errors.Is(err, balance.ErrNotStrict):
-				return d.env, ctx.Err() == nil
+				return d.env, lease, ctx.Err() == nil
 			}
 		}
 		if pause.For(ctx, startPollInterval) != nil {
-			return nil, false
+			return nil, nil, false
 		}
-	}
-}
-
-// endIfUnkillable ends the pool with an error if the child process could not be killed.
-func (p *pool) endIfUnkillable(ch *process.Child) {
-	if err := ch.KillError(); err != nil {
-		p.end(err)
 	}
 }

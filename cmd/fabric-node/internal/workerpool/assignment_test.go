@@ -15,20 +15,22 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cmdtest"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // newTestPool returns a pool whose share is what the pointer holds. Its workers ignore TERM. Each writes the
 // file INDEX in dir, to show that it runs.
-func newTestPool(t *testing.T, dir string, grace time.Duration) (*pool, *atomic.Pointer[balance.Share]) {
+func newTestPool(t *testing.T, dir string, grace process.Grace) (*pool, *atomic.Pointer[balance.Share]) {
 	var share atomic.Pointer[balance.Share]
 	p := &pool{
 		app:   &cli.App{Stdout: io.Discard, Stderr: io.Discard, AsyncStderr: io.Discard, Log: slog.New(slog.DiscardHandler)},
 		flags: &Flags{onChange: ChangeRestart, restartPolicy: policyAlways, grace: grace},
 		argv:  []string{"sh", "-c", `trap "" TERM; : >"` + dir + `/$FABRIC_WORKER_INDEX"; exec sleep 1000`},
-		env:   os.Environ(), signalCtx: t.Context(), baseCtx: context.WithoutCancel(t.Context()), joined: make(chan struct{}),
+		env:   os.Environ(), signalCtx: t.Context(), workersCtx: t.Context(), joined: make(chan struct{}),
 		result: make(chan error, 1),
 	}
+	p.recordLease(t.Context(), nil)
 	p.attachGroup(func() balance.Share { return *share.Load() }, func(int) (uint64, error) { return 0, balance.ErrNotStrict })
 	t.Cleanup(func() { p.stopWorkers(func(*worker) bool { return true }) })
 	return p, &share
@@ -42,14 +44,14 @@ func started(t *testing.T, dir string, indices ...string) {
 	}
 }
 
-// A loss stops all workers within one grace, even while a callback still waits for an earlier stop. Workers
-// that this callback hires afterwards do not start.
+// A loss stops all workers, even while a callback still waits for one of them to finish. Workers that this
+// callback creates afterwards do not start.
 func TestLossDoesNotWaitForEarlierStops(t *testing.T) {
-	natstest.Slow(t)
-	const grace = 4 * time.Second
 	dir := t.TempDir()
-	p, share := newTestPool(t, dir, grace)
-	none := &balance.Share{First: -1, Total: 3}
+	p, share := newTestPool(t, dir, process.Grace{Finish: time.Hour})
+	lease, lose := context.WithCancel(t.Context())
+	defer lose()
+	p.recordLease(lease, nil)
 	two := &balance.Share{First: 0, Workers: 2, Total: 3}
 	later := &balance.Share{First: 1, Workers: 2, Total: 3}
 	share.Store(two)
@@ -57,20 +59,11 @@ func TestLossDoesNotWaitForEarlierStops(t *testing.T) {
 	started(t, dir, "0", "1")
 
 	share.Store(later)
-	done := make(chan time.Time, 1)
-	go func() {
-		p.revoke(t.Context(), []int{0})
-		p.applyShare(*later)
-		p.applyShare(*none)
-		done <- time.Now()
-	}()
-	time.Sleep(grace / 10) // until the first stop has started
-	lost := time.Now()
-	share.Store(none)
-	p.cancelWorkersIfLost()
-	if took := (<-done).Sub(lost); took > grace*3/2 { // one stop after the other takes almost 2*grace
-		t.Errorf("the workers were stopped %v after the loss, want %v", took, grace)
-	}
+	done := natstest.Go(func() bool { p.applyShare(*later); return true })
+	time.Sleep(200 * time.Millisecond) // until the first stop has started
+	lose()
+	natstest.Await(t, "the end of the callback", done)
+	natstest.Eventually(t, "the end of the other worker", func() bool { return p.workers[1].changed.Load() == nil })
 	if cmdtest.Exists(filepath.Join(dir, "2")) {
 		t.Error("a worker was started after the loss")
 	}

@@ -58,7 +58,8 @@ func SetModeAndLayout(cfg *balance.Config, barrier, layout string) error {
 // Flags are the flags of balance that configure its workers.
 type Flags struct {
 	onChange, stateFile, barrier, restartPolicy, layout string
-	Settle, grace, Rejoin, probation                    time.Duration
+	Settle, Rejoin, probation                           time.Duration
+	grace                                               process.Grace // set by Config
 }
 
 func (f *Flags) Bind(fs *pflag.FlagSet) {
@@ -69,7 +70,7 @@ func (f *Flags) Bind(fs *pflag.FlagSet) {
 	fs.Var(cli.OneOf(&f.restartPolicy, policyAlways, policyOnFailure, policyNever), "restart-policy", "when to restart a worker that exits: always, on-failure or never")
 	fs.Var(cli.OneOf(&f.layout, layoutContiguous, layoutSticky), "layout", "how to assign indices: contiguous (one range per member) or sticky (a change moves few indices)")
 	fs.DurationVar(&f.Settle, "settle", balance.DefaultSettle, "how long the membership must be stable before the group rebalances; at most 1s")
-	fs.DurationVar(&f.grace, "grace", time.Second, "how long a worker may take to exit before SIGKILL; less than a third of --ttl, unless --barrier=off")
+	process.BindGrace(fs, "how long a worker may take to finish when asked, and the processes that it leaves running (default 20s); if less than a third of --ttl, also how long it has when the lease is lost (default 1s)")
 	fs.DurationVar(&f.probation, "probation", balance.DefaultProbation, "the longest time for which a PID gets no work after three failures in a row; 0 disables this")
 	fs.DurationVar(&f.Rejoin, "rejoin", 0, "reserve this PID's indices for this long after it has left or failed")
 }
@@ -84,11 +85,13 @@ func (f *Flags) Config(cfg *balance.Config, fs *pflag.FlagSet, ttl time.Duration
 		}
 	}
 	cfg.Mode = barriers[f.barrier]
-	if !fs.Changed("grace") {
-		f.grace = min(f.grace, ttl/3-process.KillTime)
+	maxLoss := ttl/3 - process.KillTime // for the limit of balance.Config.Grace
+	if f.barrier == barrierOff {        // nobody waits for these workers
+		maxLoss = cli.Forever
 	}
-	if f.grace < 0 || f.barrier != barrierOff && f.grace+process.KillTime > ttl/3 {
-		return exit.Usagef("--grace %v: it must be less than a third of --ttl %v, by %v", f.grace, ttl, process.KillTime)
+	var err error
+	if f.grace, err = process.ParseGrace(fs, process.DefaultLoss(ttl), maxLoss); err != nil {
+		return err
 	}
 	if f.stateFile != "" { // detect a wrong path before this process joins
 		if info, err := os.Stat(f.stateFile); err == nil && info.IsDir() {
@@ -102,8 +105,8 @@ func (f *Flags) Config(cfg *balance.Config, fs *pflag.FlagSet, ttl time.Duration
 		os.Remove(file.Name())
 	}
 	// Grace is how long the workers have to stop before other members can take their indices.
-	cfg.Grace, cfg.Settle, cfg.Rejoin, cfg.Probation = f.grace+process.KillTime, f.Settle, f.Rejoin, f.LongestProbation()
-	_, err := f.parseChangeSignal()
+	cfg.Grace, cfg.Settle, cfg.Rejoin, cfg.Probation = f.grace.Margin(), f.Settle, f.Rejoin, f.LongestProbation()
+	_, err = f.parseChangeSignal()
 	return err
 }
 

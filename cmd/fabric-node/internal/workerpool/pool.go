@@ -19,6 +19,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/work"
 )
 
 // The backoff before a worker that has exited is restarted. It starts over after a worker has run for
@@ -29,6 +30,12 @@ const (
 	stableUptime    = 10 * time.Second
 )
 
+// The reasons for which a worker is asked to finish.
+var (
+	errShareChanged = errors.New("its index or the total has changed")
+	errLeaving      = errors.New("fabric-node is stopping")
+)
+
 // A pool runs one command for each index of a share. The group's callbacks call its methods, one at a time.
 type pool struct {
 	app          *cli.App
@@ -37,7 +44,7 @@ type pool struct {
 	argv, env    []string
 	pid          fabric.PID
 	signalCtx    context.Context // canceled when this process receives a signal
-	baseCtx      context.Context // the parent of workersCtx; never canceled
+	workersCtx   context.Context // canceled when all workers must finish, because the pool ends
 
 	joined chan struct{}             // closed when share and token are set
 	share  func() balance.Share      // returns the member's current share
@@ -47,12 +54,13 @@ type pool struct {
 	result     chan error // capacity 1: receives the pool's result when nothing is left to run
 	resultOnce sync.Once
 
+	workerExited sync.Cond // with mu
+
 	mu               sync.Mutex      // guards the fields below
-	workersCtx       context.Context // shared by the workers started since the member last lost its indices
-	cancelWorkers    context.CancelFunc
-	running          int  // workers that have not finished
-	stable           bool // the member has indices, and no change is being applied
-	anyFinished      bool // a worker has finished and will not be restarted
+	lease            context.Context // see recordLease
+	running          int             // workers that have not finished
+	stable           bool            // the member has indices, and no change is being applied
+	anyFinished      bool            // a worker has finished and will not be restarted
 	firstFailureCode int
 
 	stoppedAfterSignal bool  // a worker was stopped after signalCtx was canceled
@@ -64,10 +72,10 @@ type worker struct {
 	local, index int
 	total        int // the group's total when the worker was started
 	assignment   atomic.Pointer[assignment]
-	cancel       context.CancelFunc
+	cancel       context.CancelCauseFunc
 	exited       chan struct{}
-	child        atomic.Pointer[process.Child]
-	finished     atomic.Bool // the command has exited and will not be restarted
+	changed      atomic.Pointer[chan syscall.Signal] // takes the signal of --on-change while the command runs
+	finished     atomic.Bool                         // the command has exited and will not be restarted
 }
 
 // revoke stops the workers for these indices, and waits until they have stopped.
@@ -80,7 +88,7 @@ func (p *pool) stopWorkers(match func(*worker) bool) {
 	var leaving []*worker
 	for i, w := range p.workers {
 		if w != nil && match(w) {
-			w.cancel()
+			w.cancel(errShareChanged)
 			leaving = append(leaving, w)
 			p.workers[i] = nil
 		}
@@ -107,8 +115,11 @@ func (p *pool) applyShare(s balance.Share) {
 			continue
 		}
 		w.assignment.Store(p.newAssignment(w.local, w.index, s)) // for its next start
-		if ch := w.child.Load(); ch != nil && p.changeSignal != 0 {
-			ch.Notify(p.changeSignal)
+		if changed := w.changed.Load(); changed != nil && p.changeSignal != 0 {
+			select {
+			case *changed <- p.changeSignal:
+			default: // the previous signal has not been sent yet, and covers this change
+			}
 		}
 	}
 	for _, index := range free {
@@ -157,11 +168,8 @@ func (p *pool) startWorker(index int, s balance.Share) {
 		local = len(p.workers)
 		p.workers = append(p.workers, nil)
 	}
+	ctx, cancel := context.WithCancelCause(p.workersCtx)
 	p.mu.Lock()
-	if p.workersCtx == nil || p.workersCtx.Err() != nil {
-		p.workersCtx, p.cancelWorkers = context.WithCancel(p.baseCtx)
-	}
-	ctx, cancel := context.WithCancel(p.workersCtx)
 	p.running++
 	p.mu.Unlock()
 	w := &worker{local: local, index: index, total: s.Total, cancel: cancel, exited: make(chan struct{})}
@@ -176,7 +184,7 @@ func (p *pool) startWorker(index int, s balance.Share) {
 }
 
 // superviseWorker runs a worker's command, and restarts it with backoff as the policy says. finished is
-// false if ctx was canceled or the command could not be started.
+// false if the worker was stopped, or the command could not be started.
 func (p *pool) superviseWorker(ctx context.Context, w *worker) (code int, finished bool) {
 	for restarts := 0; ; restarts++ {
 		began := time.Now()
@@ -197,36 +205,37 @@ func (p *pool) superviseWorker(ctx context.Context, w *worker) (code int, finish
 	}
 }
 
-// runOnce runs the command once. ok is false if ctx was canceled, or if the command could not be started.
+// runOnce runs the command once. ok is false if the worker was stopped, or if the command could not be started.
 func (p *pool) runOnce(ctx context.Context, w *worker) (code int, ok bool) {
-	env, ok := p.awaitOwnership(ctx, w)
+	env, lease, ok := p.awaitOwnership(ctx, w)
 	if !ok {
 		return 0, false
 	}
-	ch, err := process.Start(p.app.Log, p.argv, env, nil, p.app.RawOut, p.app.RawErr)
-	if err != nil {
-		p.end(err)
-		return 0, false
+	changed := make(chan syscall.Signal, 1)
+	w.changed.Store(&changed)
+	defer w.changed.Store(nil)
+	result := process.Run(work.With(ctx, lease), p.app, process.Spec{
+		Argv: p.argv, Env: env, Grace: p.flags.grace, Notify: changed, LogAttrs: []any{"worker", w.local},
+	})
+	switch {
+	case result.Outcome == process.NotStarted, result.KillError() != nil:
+		p.end(result.Err(p.signalCtx))
+	case result.Outcome == process.Exited:
+		return result.Code, ctx.Err() == nil
+	default:
+		p.recordStopResult(result)
 	}
-	defer p.app.OnAbort(ch.Kill)()
-	w.child.Store(ch)
-	defer w.child.Store(nil)
-	defer p.endIfUnkillable(ch)
-	if ch.Await(ctx.Done(), p.flags.grace) {
-		return ch.Code, ctx.Err() == nil
-	}
-	p.recordStopResult(ch)
 	return 0, false
 }
 
 // recordStopResult records how a worker exited, if it was stopped because of a signal.
-func (p *pool) recordStopResult(ch *process.Child) {
+func (p *pool) recordStopResult(result process.Result) {
 	if p.signalCtx.Err() == nil {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.stoppedAfterSignal, p.stopErr = true, cmp.Or(p.stopErr, ch.Result(p.signalCtx))
+	p.stoppedAfterSignal, p.stopErr = true, cmp.Or(p.stopErr, result.Err(p.signalCtx))
 }
 
 // resultAfterSignal returns the result of a pool that a signal has stopped: that of its workers, or the
@@ -244,6 +253,7 @@ func (p *pool) resultAfterSignal() error {
 func (p *pool) recordWorkerExit(code int, finished bool) {
 	p.mu.Lock()
 	p.running--
+	p.workerExited.Broadcast()
 	if finished {
 		p.anyFinished, p.firstFailureCode = true, cmp.Or(p.firstFailureCode, code)
 	}
@@ -251,16 +261,29 @@ func (p *pool) recordWorkerExit(code int, finished bool) {
 	p.endIfAllFinished()
 }
 
+// awaitWorkers waits until no worker is running.
+func (p *pool) awaitWorkers() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for p.running > 0 {
+		p.workerExited.Wait()
+	}
+}
+
 // setStable records whether the workers match the current share.
 func (p *pool) setStable(settled bool) {
 	p.mu.Lock()
-	p.stable = settled && (p.workersCtx == nil || p.workersCtx.Err() == nil)
+	p.stable = settled
 	p.mu.Unlock()
 	p.endIfAllFinished()
 }
 
-// endIfAllFinished ends the pool if it is stable and all its workers have finished.
+// endIfAllFinished ends the pool if it is stable and all its workers have finished. Workers that have stopped for a
+// lost lease have not finished.
 func (p *pool) endIfAllFinished() {
+	if p.liveLease() == nil {
+		return
+	}
 	p.mu.Lock()
 	over, code := p.stable && p.anyFinished && p.running == 0, p.firstFailureCode
 	p.mu.Unlock()
@@ -293,37 +316,36 @@ func Run(ctx context.Context, a *cli.App, ep cli.Endpoint, cfg balance.Config, f
 		return exit.Interrupted(ctx, err)
 	}
 	defer a.NoteOutages(ctx, node)()
+	workersCtx, finishWorkers := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer finishWorkers(nil)
 	p := &pool{
-		app: a, flags: f, changeSignal: signal, argv: argv, pid: node.PID(), signalCtx: ctx, baseCtx: context.WithoutCancel(ctx),
+		app: a, flags: f, changeSignal: signal, argv: argv, pid: node.PID(), signalCtx: ctx, workersCtx: workersCtx,
 		env: append(os.Environ(), "FABRIC_PID="+string(node.PID())), result: make(chan error, 1),
 		joined: make(chan struct{}),
 	}
+	p.workerExited.L = &p.mu
 	if err := p.writeState(balance.Share{First: -1}); err != nil { // an earlier run may have left a state file
 		return errors.Join(exit.Usagef("--state-file: %w", err), a.Leave(ctx, node, a.Opts.Timeout))
 	}
-	cfg.OnChange = p.applyShare
-	if cfg.Mode != balance.Default {
+	cfg.OnChange, cfg.OnAssign = p.applyShare, p.recordLease
+	// With --on-change restart, applyShare stops the workers of revoked indices together with those that it restarts. Stopping
+	// them in OnRevoke would take twice the grace.
+	if cfg.Mode != balance.Default && f.onChange != ChangeRestart {
 		cfg.OnRevoke = p.revoke
 	}
 	limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout+3*a.Opts.TTL)
 	g, err := balance.Join(limited, node, cfg)
 	cancel()
-	guarding, stop := context.WithCancel(p.baseCtx)
-	var guard sync.WaitGroup
 	if err == nil {
 		p.attachGroup(g.Share, g.Token)
-		guard.Go(func() { p.watchForLoss(guarding, g) })
 		err = p.waitForEnd(ctx, g)
 	} else if ctx.Err() != nil {
 		err = nil
 	}
 	a.Note("stopping the workers")
-	leaveErr := a.Leave(ctx, node, a.Opts.Timeout+f.grace+process.KillTime)
-	if leaveErr != nil {
-		a.Abort() // the callbacks could not stop the workers in time
-	}
-	stop()
-	guard.Wait()
+	finishWorkers(errLeaving)
+	p.awaitWorkers()
+	leaveErr := a.Leave(ctx, node, a.Opts.Timeout)
 	if ctx.Err() != nil {
 		err = cmp.Or(err, p.resultAfterSignal())
 	}

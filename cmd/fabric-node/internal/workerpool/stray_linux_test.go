@@ -10,6 +10,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cmdtest"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -19,7 +20,7 @@ func TestStraysOfAWorkerAreStopped(t *testing.T) {
 		t.Skip("install the program that the test runs:", err)
 	}
 	dir := t.TempDir()
-	p, share := newTestPool(t, dir, time.Minute)
+	p, share := newTestPool(t, dir, process.Grace{Finish: time.Minute})
 	p.app.Stdout, p.app.Stderr = nil, nil // no pipe that the strays hold
 	p.argv = []string{"sh", "-c", `timeout 1000 sh -c 'echo $$ >"$1/pid"; : >"$1/$FABRIC_WORKER_INDEX"; exec sleep 1000' sh "$1"; true`, "sh", dir}
 	s := &balance.Share{First: 0, Workers: 1, Total: 1}

@@ -4,15 +4,42 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
+	"syscall"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/internal/advice"
 )
+
+// CheckExecutable returns an error if the program or its interpreter cannot be found. Call it first, so that a typo is
+// reported before any waiting.
+func CheckExecutable(name string) error {
+	path, err := exec.LookPath(name)
+	if err != nil {
+		return commandError(name, err)
+	}
+	return checkInterpreter(name, path)
+}
+
+func commandError(name string, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case strings.ContainsAny(name, " \t") && (errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist)):
+		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q not found: the quotes turn the program and its arguments into one word", strings.Fields(name + " ?")[0]+" ..."),
+			Hint: "leave out the quotes around the command; for pipes and variables, write: -- sh -c '...'"}
+	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
+		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q not found", name), Hint: "is it in PATH? see: command -v " + advice.Quote(name)}
+	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.ENOEXEC), errors.Is(err, exec.ErrDot), errors.Is(err, syscall.EISDIR):
+		return &exit.Error{Code: exit.NotExecutable, Err: fmt.Errorf("command %q cannot be executed: %w", name, err), Hint: "see: ls -l " + advice.Quote(name)}
+	}
+	return &exit.Error{Code: exit.Wrapper, Err: fmt.Errorf("start %q: %w", name, err)}
+}
 
 // checkInterpreter returns an error if path is a script whose interpreter is missing. The kernel would
 // report the script itself as not found, and with "#!/usr/bin/env" the script would seem to have run and

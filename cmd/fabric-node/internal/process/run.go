@@ -1,0 +1,344 @@
+// Package process runs a user's command, and stops it in time together with every process that it has started.
+//
+// [Run] is the only place that signals a command or limits its time. It gets two kinds of request, as any work does:
+//
+//   - Please finish. The command gets SIGTERM, and the lease is kept until it is gone.
+//   - Stop now, because the lease is ending. The command is gone before a successor can start.
+//
+// A command is running, finishing, or has exited and left other processes behind, which are called leftovers. The request to
+// stop now applies in each of these phases, and no other request postpones it.
+package process
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+)
+
+const (
+	// No system call waits for a process group, so it is polled. The interval grows from the minimum after each signal,
+	// because a poll may read the whole process table.
+	minPollInterval = 5 * time.Millisecond
+	maxPollInterval = 100 * time.Millisecond
+
+	// FirstReminder is how long a wait may last before the log says what it is for. The interval then doubles.
+	FirstReminder = 5 * time.Second
+
+	// failedLeftoverTimeout is how long the leftovers of a failed command may run. It lets a filter such as tee pass on
+	// the last error message.
+	failedLeftoverTimeout = 100 * time.Millisecond
+
+	// minTerminateGap is the time after SIGTERM in which a lost lease does not repeat that signal. Many programs skip their
+	// cleanup at a second one.
+	minTerminateGap = 100 * time.Millisecond
+)
+
+// A Spec says which command [Run] runs, and how it is stopped.
+type Spec struct {
+	Argv, Env []string
+	Stdin     io.Reader // nil is /dev/null
+	Stdout    io.Writer // nil is the stdout of fabric-node
+	Grace     Grace
+	LogAttrs  []any // identify the command in the log, if several run at a time
+
+	// Shutdown, if not nil, asks the command to finish without a time limit. It is for a signal to fabric-node, whose sender
+	// can enforce a limit with a second signal.
+	Shutdown context.Context
+	// DelayTerm says that the command learns of Shutdown in another way, so SIGTERM follows only after Grace.Finish.
+	DelayTerm bool
+
+	// OnLoss is the value of --on-loss. It does not apply to a canceled job.
+	OnLoss LossAction
+	// Release is called when OnLoss lets the command continue without its leadership or lock.
+	Release func()
+
+	// Notify has signals to send to the command's process group.
+	Notify <-chan syscall.Signal
+	// OnStart, if not nil, is called when the command has started.
+	OnStart func()
+}
+
+// Run runs a command, and returns when it and all processes that it has started are gone.
+//
+// When ctx ends, the command gets SIGTERM and has Grace.Finish to exit. When fabric.Held(ctx) ends, it has Grace.Loss at most.
+// If it exits with 0 unasked, its leftovers have Grace.Finish. Whatever exceeds its time is killed, and that is logged as an
+// error. Meanwhile, SIGUSR1 and SIGUSR2 are forwarded.
+func Run(ctx context.Context, a *cli.App, spec Spec) Result {
+	held := fabric.Held(ctx)
+	switch {
+	case held.Err() != nil:
+		return stoppedBeforeStart(Lost, context.Cause(held))
+	case ctx.Err() != nil:
+		return stoppedBeforeStart(Stopped, context.Cause(ctx))
+	}
+	log := a.Log.With("command", spec.Argv[0]).With(spec.LogAttrs...)
+	forwarded, stopForwarding := notifyOfUserSignals()
+	defer stopForwarding()
+	stdin, closeStdin, err := asFile(log, spec.Stdin)
+	if err != nil {
+		return notStarted(commandError(spec.Argv[0], err))
+	}
+	defer closeStdin()
+	c, err := startChild(log, spec.Argv, spec.Env, stdin, cmp.Or(spec.Stdout, a.RawOut), a.RawErr)
+	if err != nil {
+		return notStarted(err)
+	}
+	defer keeper.forget(c.pid)
+	defer a.OnAbort(func() {
+		c.kill()
+		keeper.forget(c.pid)
+		log.Error("killed the command and its child processes", "why", "fabric-node has received a second signal")
+	})()
+	if spec.OnStart != nil {
+		spec.OnStart()
+	}
+	if spec.Shutdown == nil {
+		spec.Shutdown = context.WithoutCancel(ctx)
+	}
+	r := &runner{Spec: spec, app: a, log: log, child: c}
+	r.wait(ctx, held, forwarded)
+	r.result.Code, r.result.signal, r.result.keyboardInterrupt, r.result.killErr = c.code, c.signal, c.keyboardInterrupt, c.killError()
+	return r.result
+}
+
+// A phase is how far a command is on its way to being gone.
+type phase int
+
+const (
+	running   phase = iota
+	finishing       // it has received SIGTERM
+	leftovers       // it has exited unasked, and the processes that it has left behind may finish
+	killed          // it has received SIGKILL
+)
+
+// A runner is the state of one call of [Run]. Only that call's goroutine uses it.
+type runner struct {
+	Spec
+	app    *cli.App
+	log    *slog.Logger
+	child  *child
+	result Result
+
+	phase        phase
+	released     bool      // OnLoss has let the command continue
+	terminatedAt time.Time // when SIGTERM was last sent
+	pollInterval time.Duration
+
+	// Each of these channels is nil while nothing is scheduled.
+	termDue, killDue, reminderDue <-chan time.Time
+
+	killAt           time.Time // when killDue fires
+	killReason       string
+	reminderInterval time.Duration
+}
+
+// wait handles requests and timeouts until the command is gone. Nothing in the loop waits for the command, so a lost lease is
+// noticed in every phase.
+func (r *runner) wait(ctx, held context.Context, forwarded <-chan os.Signal) {
+	exited, shutdown, finish, lost := r.child.exited, r.Shutdown.Done(), ctx.Done(), held.Done()
+	for exited != nil || !r.child.gone() {
+		var poll <-chan time.Time
+		if exited == nil {
+			r.pollInterval = min(max(r.pollInterval*5/4, minPollInterval), maxPollInterval)
+			poll = time.After(r.pollInterval)
+		}
+		select {
+		case <-exited:
+			exited = nil
+			r.handleExit()
+		case <-shutdown:
+			shutdown = nil
+			r.handleShutdown()
+		case <-finish:
+			finish = nil
+			if cause := context.Cause(ctx); held.Err() == nil && !errors.Is(cause, context.Cause(r.Shutdown)) {
+				r.handleFinish(cause)
+			}
+		case <-lost:
+			lost = nil
+			r.handleLoss(context.Cause(held))
+		case <-r.termDue:
+			r.handleTimeout()
+		case <-r.killDue:
+			r.kill(r.killReason)
+		case <-r.reminderDue:
+			r.remind()
+		case sig := <-forwarded:
+			r.child.forward(sig)
+		case sig := <-r.Notify:
+			r.child.notify(sig)
+		case <-poll:
+		}
+	}
+	if held.Err() != nil && r.OnLoss.Stops() { // the lease may have ended first, if this process was paused
+		r.recordStop(Lost, context.Cause(held))
+	}
+}
+
+// handleExit limits the time of the leftovers when the command's own process has exited. If the command was asked to finish,
+// they share its limit instead.
+func (r *runner) handleExit() {
+	if r.phase != running {
+		return
+	}
+	r.phase = leftovers
+	limit := r.Grace.Finish
+	if r.child.code != exit.OK {
+		limit = min(limit, failedLeftoverTimeout)
+	}
+	r.termDue = time.After(limit)
+	r.startReminders()
+}
+
+// handleShutdown asks the command to finish, without a time limit.
+func (r *runner) handleShutdown() {
+	switch {
+	case r.phase == leftovers && !r.DelayTerm:
+		r.app.Note("waiting for the processes that the command has left running; a second signal kills them")
+	case r.phase != running:
+	case r.DelayTerm:
+		r.termDue = time.After(r.Grace.Finish)
+	default:
+		r.app.Note("stopping the command")
+		r.terminate()
+	}
+}
+
+// handleFinish asks the command to finish within Grace.Finish. Leftovers get no signal: they are finishing already, their time
+// is limited, and SIGTERM would cut off something like an upload.
+func (r *runner) handleFinish(cause error) {
+	action := r.OnLoss
+	if errors.Is(cause, election.ErrCanceled) {
+		action = LossAction{}
+	}
+	switch {
+	case !action.Stops():
+		r.release(cause)
+	case action.kind == LossKill:
+		r.recordStop(Stopped, cause)
+		r.kill(fmt.Sprint("--on-loss is kill: ", cause))
+	case r.phase != leftovers:
+		r.recordStop(Stopped, cause)
+		r.killWithin(r.Grace.Finish, fmt.Sprintf("it has not finished within %v of the request (%v); to give it more time, raise --grace", r.Grace.Finish, cause))
+		if r.phase == running {
+			r.terminate()
+		}
+	}
+}
+
+// handleLoss stops the command within Grace.Loss, whatever its phase.
+func (r *runner) handleLoss(cause error) {
+	if !r.OnLoss.Stops() && r.result.Outcome != Stopped {
+		r.release(cause)
+		return
+	}
+	r.recordStop(Lost, cause)
+	if r.OnLoss.kind == LossKill {
+		r.kill(fmt.Sprint("the lease is ending: ", cause))
+		return
+	}
+	r.killWithin(r.Grace.Loss, fmt.Sprintf("it has not stopped within %v, and the lease is ending: %v", r.Grace.Loss, cause))
+	if r.phase == leftovers {
+		r.terminateLeftovers(fmt.Sprint("the lease is ending: ", cause))
+	} else if r.phase != killed && time.Since(r.terminatedAt) > minTerminateGap {
+		r.terminate()
+	}
+}
+
+// handleTimeout sends SIGTERM to processes that have had their time without it.
+func (r *runner) handleTimeout() {
+	if r.phase == running {
+		r.log.Error("stopping the command", "why", fmt.Sprintf("it has not exited within %v; to give it more time, raise --grace", r.Grace.Finish))
+		r.terminate()
+		return
+	}
+	why := fmt.Sprintf("they have not finished within %v; wait for them in the command, or raise --grace", r.Grace.Finish)
+	if r.child.code != exit.OK {
+		why = "the command has failed"
+	}
+	r.killWithin(r.Grace.Loss, fmt.Sprintf("its child processes have not stopped within %v of SIGTERM", r.Grace.Loss))
+	r.terminateLeftovers(why)
+}
+
+// recordStop records why the command does not run to its end. The first cause counts.
+func (r *runner) recordStop(outcome Outcome, cause error) {
+	r.result.Outcome, r.result.Cause = outcome, cmp.Or(r.result.Cause, cause)
+}
+
+// release lets the command continue without its leadership or lock.
+func (r *runner) release(cause error) {
+	if r.released {
+		return
+	}
+	r.released = true
+	if r.OnLoss.kind == lossSignal {
+		r.child.notify(r.OnLoss.sig)
+	}
+	r.log.Warn("the command keeps running without the leadership or lock", "err", cause)
+	r.Release()
+}
+
+func (r *runner) terminate() {
+	r.phase, r.terminatedAt, r.termDue, r.pollInterval = finishing, time.Now(), nil, 0
+	r.child.terminate()
+	r.startReminders()
+}
+
+func (r *runner) terminateLeftovers(why string) {
+	names := strings.Join(r.child.processNames(), ", ")
+	r.result.LeftoversStopped = true
+	r.terminate()
+	r.log.Error("stopping the processes that the command has left running", "processes", names, "why", why)
+}
+
+// killWithin schedules SIGKILL, unless that is scheduled for an earlier time. Call it before SIGTERM is sent, so that the search
+// for strays counts toward the limit.
+func (r *runner) killWithin(limit time.Duration, why string) {
+	if at := time.Now().Add(limit); r.phase != killed && (r.killDue == nil || at.Before(r.killAt)) {
+		r.killDue, r.killAt, r.killReason = time.After(limit), at, why
+	}
+}
+
+func (r *runner) kill(why string) {
+	if r.phase == killed {
+		return
+	}
+	r.child.kill()
+	r.result.LeftoversStopped = r.result.LeftoversStopped || r.phase == leftovers
+	r.phase, r.termDue, r.killDue, r.pollInterval = killed, nil, nil, 0
+	r.log.Error("killed the command and its child processes", "why", why)
+	r.startReminders()
+}
+
+func (r *runner) startReminders() {
+	if r.reminderDue == nil {
+		r.reminderDue, r.reminderInterval = time.After(FirstReminder), FirstReminder
+	}
+}
+
+// remind logs which groups remain, and repeats a SIGKILL. kill(2) succeeds if it reaches any process of a group, so only the
+// repetition reveals that the rest may not be signaled.
+func (r *runner) remind() {
+	r.reminderInterval *= 2
+	r.reminderDue = time.After(r.reminderInterval)
+	if r.phase == leftovers {
+		r.log.Warn("waiting for the processes that the command has left running, see: pgrep -a -g GROUP", "groups", r.child.liveGroups(), "limit", r.Grace.Finish)
+		return
+	}
+	r.log.Warn("waiting for the command to end, see: pgrep -a -g GROUP", "groups", r.child.liveGroups())
+	if r.phase == killed {
+		r.child.kill()
+	}
+}
