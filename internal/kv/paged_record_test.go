@@ -409,8 +409,9 @@ func TestPagesRecorded(t *testing.T) {
 	})
 }
 
-// TestPagesLostForShortReads: a record without its pages counts as deleted also for those who never wait for long.
-func TestPagesLostForShortReads(t *testing.T) {
+// A record whose pages are lost counts as deleted after the time Reread. That time adds up over several reads, each of
+// which has a shorter timeout.
+func TestLostPagesCountAsDeletedDespiteShortTimeouts(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")
 		rev := mustPut(t, a, Write{Key: "d.x", Value: longValue("x", 10_000)})

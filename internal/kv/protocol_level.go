@@ -12,6 +12,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
+// levelPollInterval is how often a process that may not raise the fabric's level reads whether another one has.
+const levelPollInterval = 200 * time.Millisecond
+
 // buildLevel is the highest protocol level that this process supports.
 func (b *Bucket) buildLevel() int { return cmp.Or(b.cfg.Build, level.Build) }
 
@@ -39,7 +42,7 @@ func (b *Bucket) raiseToMinLevel(ctx context.Context, now int) error {
 	if !b.cfg.NoOpen {
 		return b.Raise(ctx, least)
 	}
-	if err := pause.Backoff(ctx, 3); err != nil {
+	if err := pause.For(ctx, levelPollInterval); err != nil {
 		return fmt.Errorf("a candidate or an admin has to raise the fabric from level %d to %d, by joining: %w", now, least, err)
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/wake"
 )
 
 // Reread is how often a watch resyncs, that is, reads the changes that the feed may have missed.
@@ -33,7 +34,7 @@ type watchCache struct {
 	want         func(key string) bool // see WatchSome; may be nil
 	cancel       context.CancelFunc
 	wg           sync.WaitGroup
-	readNeeded   chan struct{} // capacity 1: full means that toRead is not empty
+	readNeeded   wake.Signal // toRead is not empty
 
 	// Only the goroutine of run uses these fields.
 	lastFullResync time.Time // when the last full resync ended; zero forces one
@@ -60,7 +61,7 @@ type feedSub struct {
 
 func newWatchCache(b *Bucket, pattern string) *watchCache {
 	return &watchCache{
-		b: b, pattern: pattern, readNeeded: make(chan struct{}, 1),
+		b: b, pattern: pattern, readNeeded: wake.NewSignal(),
 		known: map[string]Entry{}, toRead: map[string]Entry{}, feedSubs: map[string]*feedSub{},
 	}
 }
@@ -73,7 +74,7 @@ func (c *watchCache) start(ctx context.Context) {
 
 // addWatch adds a watch of pattern, which is the cache's pattern or a key that matches it.
 func (c *watchCache) addWatch(pattern string) (*Watch, error) {
-	w := &Watch{cache: c, pattern: pattern, changed: make(chan struct{}, 1), ready: make(chan struct{}), dirty: map[string]struct{}{}}
+	w := &Watch{cache: c, pattern: pattern, changed: wake.NewSignal(), ready: make(chan struct{}), dirty: map[string]struct{}{}}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	l := c.feedSubs[pattern]
@@ -131,14 +132,7 @@ func (c *watchCache) requestRead(e Entry) {
 	if e.Rev >= c.toRead[e.Key].Rev {
 		c.toRead[e.Key] = e
 	}
-	c.wake()
-}
-
-func (c *watchCache) wake() {
-	select {
-	case c.readNeeded <- struct{}{}:
-	default:
-	}
+	c.readNeeded.Set()
 }
 
 // onFeedMsg handles one change notification.
@@ -294,7 +288,7 @@ func (c *watchCache) readRequested(ctx context.Context) error {
 	for key, e := range asked { // retry for a limited time: the read may be stale, or the notification forged
 		if len(c.watchesOf(key)) > 0 && e.Rev > c.known[key].Rev && time.Since(e.Seen) < Reread {
 			c.toRead[key] = e
-			time.AfterFunc(staleReadRetryDelay, c.wake)
+			time.AfterFunc(staleReadRetryDelay, c.readNeeded.Set)
 		}
 	}
 	return nil

@@ -79,9 +79,9 @@ func (c *watchCache) listKeys(ctx context.Context, single map[string]struct{}) (
 	return l, nil
 }
 
-// readFewChanges reads the records written since the resync before the last one, if they are few, and
-// reports whether it has read them all. The last resync is not a safe starting point, because a deposed
-// server may have served it stale data.
+// readFewChanges reads the changed records one by one, up to maxSingleReads of them, and reports whether it has
+// read them all. It starts two resyncs back and not at the last one, because a deposed server may have given
+// the last resync stale data.
 func (c *watchCache) readFewChanges(ctx context.Context) (entries []Entry, complete bool, err error) {
 	if c.countNewerThan(c.resyncRevs[0]) > maxSingleReads {
 		return nil, false, nil
