@@ -84,8 +84,8 @@ func (l *livenessCache) seemsAlive(ctx context.Context, owner lockrecord.Owner) 
 }
 
 // endExpired makes sure that those owners of entries whose lease has expired are over, and reports whether there are
-// any. That takes a lease if nobody has ended them yet. It does nothing if a waiter is alive, because that waiter
-// watches the entries ahead of it.
+// any. That takes a lease if nobody has ended them yet. It does nothing if a waiter is alive, because waiters
+// monitor the entries ahead of them.
 func (l *livenessCache) endExpired(ctx context.Context, entries []lockrecord.Entry) (ended bool, err error) {
 	var expired []lockrecord.Owner
 	for _, e := range slices.Backward(entries) {
@@ -107,6 +107,9 @@ func (l *livenessCache) endExpired(ctx context.Context, entries []lockrecord.Ent
 	err = kv.Each(ctx, len(expired), func(ctx context.Context, i int) (err error) {
 		over := l.isOver(expired[i])
 		if !over {
+			over, err = l.session.IsOver(ctx, expired[i].PID, expired[i].Inc)
+		}
+		if !over && err == nil {
 			over, err = l.session.EndIfSilent(ctx, expired[i].PID, expired[i].Inc)
 		}
 		if over {

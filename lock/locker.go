@@ -71,8 +71,12 @@ func (l *Locker) Acquire(ctx context.Context, name string) (*Lock, error) {
 // recorded that yet, as happens in a fabric of guests only. TryAcquire then makes sure that the process is gone, and
 // takes the lock. If ctx ends before that, the error wraps both ErrTaken and the cause of ctx, and the node completes
 // the check in the background.
+//
+// A crash of the NATS server can bring back the record of a lock that was released. So if the lock has been held for
+// more than a second, TryAcquire first asks its holder. It waits about a quarter of a second for a holder that does not
+// reply.
 func (l *Locker) TryAcquire(ctx context.Context, name string) (*Lock, error) {
-	for {
+	for asked := false; ; {
 		r := &request{name: name, cfg: l.cfg, try: true}
 		held, err := l.acquire(ctx, r)
 		if !errors.Is(err, ErrTaken) {
@@ -82,9 +86,13 @@ func (l *Locker) TryAcquire(ctx context.Context, name string) (*Lock, error) {
 		if checkErr != nil {
 			return nil, fmt.Errorf("%w, and cannot check whether its holder is alive: %w", err, checkErr)
 		}
-		if !ended {
+		if ended {
+			continue
+		}
+		if asked || !r.doubtful || !l.manager.requestConfirmation(ctx, r.worker.key, r.blockers) {
 			return nil, err
 		}
+		asked = true
 	}
 }
 

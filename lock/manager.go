@@ -2,8 +2,6 @@ package lock
 
 import (
 	"context"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -14,14 +12,6 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lockrecord"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
-
-// signalPrefix and the receiver's PID are the kind of a lock signal. Its payload is a key, which the receiver reads
-// again. If a space and a number of microseconds follow, the receiver instead delays its next write of that key by so
-// long. Signals can be lost or forged, so they only affect timing.
-const signalPrefix = "lock-"
-
-// maxWriteDelay limits the delay that a signal can request.
-const maxWriteDelay = time.Second
 
 // A manager holds the lock state of one node. All Lockers of the node share it.
 type manager struct {
@@ -36,6 +26,8 @@ type manager struct {
 	mu      sync.Mutex // guards the fields below, and those of each worker that say so
 	workers map[string]*worker
 	lastID  uint64
+	// replyWaits has the calls that wait for a reply to a signal.
+	replyWaits map[*replyWait]struct{}
 	// leaveFuncs has, for each goroutine that is inside Do, what a Leave on that goroutine must call first.
 	leaveFuncs map[uint64][]func()
 	// No lock is granted to the incarnation guestInc before guestWaitEnd: see [lease.Session.GuestWait].
@@ -54,7 +46,7 @@ func managerOf(node *fabric.Node) (*manager, error) {
 		m := &manager{
 			node: node, host: host, session: session, bucket: session.Bucket(),
 			reads: reads, writes: newThrottle(), liveness: newLiveness(session, reads),
-			workers: map[string]*worker{}, leaveFuncs: map[uint64][]func(){},
+			workers: map[string]*worker{}, leaveFuncs: map[uint64][]func(){}, replyWaits: map[*replyWait]struct{}{},
 		}
 		_, err := host.Signals.OnSignal(signalPrefix+session.PID(), m.onSignal) // until the node closes
 		return m, err
@@ -98,41 +90,8 @@ func (m *manager) withWorker(key string, f func(*worker)) {
 func (m *manager) refresh(key string) {
 	m.withWorker(key, func(w *worker) {
 		w.mustRead = true
-		w.wake()
+		w.wakeup.Set()
 	})
-}
-
-// notify asks another node to read the record of key. If the signal is lost, that node finds out by polling.
-func (m *manager) notify(pid, key string) { m.signal(pid, key) }
-
-// requestDelay asks another node to delay its next write of key.
-func (m *manager) requestDelay(pid, key string, d time.Duration) {
-	m.signal(pid, key+" "+strconv.FormatInt(d.Microseconds(), 10))
-}
-
-func (m *manager) signal(pid, payload string) {
-	if pid != m.session.PID() {
-		_ = m.host.Signals.Signal(signalPrefix+pid, []byte(payload))
-	}
-}
-
-func (m *manager) onSignal(_ string, payload []byte) {
-	key, delay, hasDelay := strings.Cut(string(payload), " ")
-	if !lockrecord.IsKey(key) {
-		return
-	}
-	if !hasDelay {
-		m.refresh(key)
-		return
-	}
-	micros, err := strconv.ParseUint(delay, 10, 32)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if w := m.workers[key]; w != nil && err == nil {
-		if until := time.Now().Add(min(time.Duration(micros)*time.Microsecond, maxWriteDelay)); until.After(w.delayUntil) {
-			w.delayUntil = until
-		}
-	}
 }
 
 // onLeaveByCaller registers f to run if the calling goroutine calls the node's Leave before it calls unregister.

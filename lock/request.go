@@ -37,6 +37,7 @@ type request struct {
 	lock     *Lock
 	err      error
 	blockers []lockrecord.Entry // with ErrTaken: the entries that were in its way
+	doubtful bool               // with ErrTaken: their owners should confirm the blockers
 	answered chan struct{}      // closed when lock or err is set
 
 	finishErr error
@@ -66,7 +67,7 @@ func (r *request) withdraw() {
 	if r.queued == nil {
 		// Leave waits a lease at most for the entry's removal. After that time, other nodes can remove it.
 		r.stopLeaveTimeout = context.AfterFunc(w.session.Leaving(), func() { time.AfterFunc(w.session.Lease(), r.endWork) })
-		w.wake()
+		w.wakeup.Set()
 		return
 	}
 	w.backlog.Remove(r.queued)
@@ -79,12 +80,12 @@ func (r *request) withdraw() {
 func (w *worker) add(r *request) {
 	if r.try {
 		w.admitted = append(w.admitted, r)
-		w.wake()
+		w.wakeup.Set()
 		return
 	}
 	r.queued = w.backlog.PushBack(r)
 	if w.backlog.Len() == 1 {
-		w.wake()
+		w.wakeup.Set()
 	} else {
 		w.wakeSoon()
 	}
@@ -93,7 +94,7 @@ func (w *worker) add(r *request) {
 // wakeSoon wakes the worker within backlogWakeDelay. The caller holds w.mu.
 func (w *worker) wakeSoon() {
 	if w.wakeTimer == nil {
-		w.wakeTimer = time.AfterFunc(backlogWakeDelay, w.wake)
+		w.wakeTimer = time.AfterFunc(backlogWakeDelay, w.wakeup.Set)
 	}
 }
 
@@ -108,6 +109,7 @@ type batch struct {
 	lastID      uint64
 	mustRead    bool
 	delayUntil  time.Time
+	askers      int // the number of elements of worker.askers that this step may answer
 }
 
 // collect starts a step. It admits requests from the backlog until the node has one more than may hold the lock. So the
@@ -141,6 +143,7 @@ func (w *worker) collect() (b batch) {
 	}
 	b.backlog, b.lastID, b.mustRead, b.delayUntil = w.backlog.Len(), w.lastID, w.mustRead, w.delayUntil
 	b.newArrivals = b.backlog > 0 && !w.backlog.Back().Value.(*request).arrived
+	b.askers = len(w.askers)
 	w.mustRead = false
 	if w.wakeTimer != nil {
 		w.wakeTimer.Stop()

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/lockrecord"
 	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/wake"
 )
 
 // Each name in use has one record in the bucket, which lists its holders and then its waiters. A release assigns the
@@ -36,10 +36,6 @@ const (
 	// idleTimeout is how long a worker without requests keeps its copy of the record, which saves the next request a
 	// read. It is shorter than emptyTTL, after which the copy is useless.
 	idleTimeout = 500 * time.Millisecond
-	// After maxQuickRetries conflicts in a row, and after every delayEvery further ones, a worker backs off and asks the
-	// other writers to wait. Earlier retries are immediate, because a request that backs off may be overtaken.
-	maxQuickRetries = 8
-	delayEvery      = 4
 )
 
 // errMustRead makes a worker repeat a step, starting with a read.
@@ -49,7 +45,7 @@ var errMustRead = errors.New("the cached record may be stale")
 type worker struct {
 	*manager
 	key    string
-	wakeup chan struct{} // capacity 1: full means that a step is due
+	wakeup wake.Signal // a step is due
 
 	// manager.mu guards these fields.
 	admitted   []*request // those that have, need or may have had an entry
@@ -57,31 +53,30 @@ type worker struct {
 	wakeTimer  *time.Timer
 	mustRead   bool
 	delayUntil time.Time // until when other nodes have asked this one not to write
+	askers     []string  // the PIDs that wait for a confirmation of this node's entries
+	// monitored has the incarnations for which a goroutine checks the lease, and whether each is still in the way.
+	monitored map[lockrecord.Owner]bool
 
 	// Only the worker's goroutine uses these fields.
+	stored       *kv.SharedKey
 	record       lockrecord.Record // as last read or written; at first the key is assumed to be absent
 	revision     uint64
-	deletedAt    time.Time       // when a delete marker was first read at revision; zero if that is a record
-	blockedUntil time.Time       // until when holders that the record does not show may be working
-	conflicts    int             // refused writes in a row
-	rivals       map[string]bool // the PIDs that the record has named since the first of these conflicts
+	readAge      time.Duration // of the record when it was read; 0 if this worker wrote it
+	deletedAt    time.Time     // when a delete marker was first read at revision; zero if that is a record
+	blockedUntil time.Time     // until when holders that the record does not show may be working
+	nextConfirm  time.Time     // see shouldConfirm
+	contention   contention
 	crashWatch   crashWatch
 }
 
 func newWorker(m *manager, key string) *worker {
-	return &worker{manager: m, key: key, record: lockrecord.Record{Key: key}, wakeup: make(chan struct{}, 1)}
-}
-
-func (w *worker) wake() {
-	select {
-	case w.wakeup <- struct{}{}:
-	default:
-	}
+	return &worker{manager: m, key: key, stored: m.bucket.Shared(key), record: lockrecord.Record{Key: key}, wakeup: wake.NewSignal()}
 }
 
 // run makes steps until the worker has been idle for idleTimeout, or the node has ended.
 func (w *worker) run(ctx context.Context) {
-	defer w.watchBlockers(ctx, lockrecord.Owner{})
+	defer w.stored.DeleteReplacedPages()
+	defer w.monitor(nil)
 	timer := time.NewTimer(idleTimeout)
 	defer timer.Stop()
 	for failures, read := 0, false; ctx.Err() == nil; {
@@ -99,7 +94,7 @@ func (w *worker) run(ctx context.Context) {
 			read = true
 			continue
 		}
-		failures, w.conflicts, w.rivals = 0, 0, nil
+		failures, w.contention = 0, contention{}
 		timer.Reset(w.pollInterval())
 		select {
 		case <-ctx.Done():
@@ -113,6 +108,7 @@ func (w *worker) run(ctx context.Context) {
 			}
 			read = true
 			w.remindHolders()
+			w.stored.DeleteReplacedPages()
 		}
 	}
 	w.abandon()
@@ -183,39 +179,20 @@ func (w *worker) prepareRetry(ctx context.Context, err error, failures *int, too
 	*failures++
 }
 
-// onConflict keeps a worker from starving. A node far from the server needs longer from its read to its write than a
-// busy lock stays unchanged, and would lose every compare-and-set. took is the duration of the last attempt.
-func (w *worker) onConflict(ctx context.Context, took time.Duration) {
-	w.conflicts++
-	if w.conflicts < maxQuickRetries/2 {
-		return
-	}
-	if w.rivals == nil {
-		w.rivals = map[string]bool{}
-	}
-	for _, e := range w.record.Entries {
-		w.rivals[e.PID] = true
-	}
-	if w.conflicts < maxQuickRetries || w.conflicts%delayEvery != 0 {
-		return
-	}
-	_ = pause.For(ctx, rand.N(pause.Exponential(time.Millisecond, 200*time.Millisecond, w.conflicts/delayEvery)))
-	for pid := range w.rivals {
-		w.requestDelay(pid, w.key, 3*took) // for the writes that are in flight, and then one attempt
-	}
-}
-
 // step reads the record if necessary, writes it at most once, and answers requests. hold is nil while the node has no
 // lease. After an error, the step must be repeated with a read.
 func (w *worker) step(ctx context.Context, hold *lease.Hold, read bool) error {
 	b := w.collect()
 	if hold == nil {
-		w.watchBlockers(ctx, lockrecord.Owner{})
+		w.monitor(nil)
 		return nil // run wakes up when the node has a lease again
 	}
 	self := lockrecord.Owner{PID: w.session.PID(), Inc: hold.Incarnation}
-	defer w.watchBlockers(ctx, self)
+	defer w.watchBlockers(self, b)
 	err := w.reconcile(ctx, hold, self, &b, read || b.mustRead)
+	if err == nil {
+		w.confirmEntries(b.askers)
+	}
 	foreign := errors.Is(err, kv.ErrForeign)
 	if !foreign && !errors.Is(err, kv.ErrPermission) && !errors.Is(err, kv.ErrNoRoom) {
 		return err
@@ -251,7 +228,9 @@ func (w *worker) reconcile(ctx context.Context, hold *lease.Hold, self lockrecor
 		w.finish(b.removing, nil) // their entries were deleted or lost
 		return nil
 	}
+	w.noteCrashes()
 	next, taken := w.plan(self, *b)
+	doubtful := w.shouldConfirm(*b)
 	if len(b.removing) > 0 || b.newArrivals || !w.deletedAt.IsZero() || !slices.Equal(next.Entries, w.record.Entries) {
 		if err := w.write(ctx, self, next, *b); err != nil {
 			return err
@@ -262,8 +241,12 @@ func (w *worker) reconcile(ctx context.Context, hold *lease.Hold, self lockrecor
 		return errMustRead
 	}
 	for _, r := range taken {
-		r.blockers = next.Entries
+		r.blockers, r.doubtful = next.Entries, doubtful
 		r.fail(ErrTaken)
+	}
+	if doubtful {
+		w.nextConfirm = time.Now().Add(w.session.Lease() / 4)
+		w.remindHolders()
 	}
 	return w.grant(ctx, hold, self, b.active)
 }
@@ -271,7 +254,7 @@ func (w *worker) reconcile(ctx context.Context, hold *lease.Hold, self lockrecor
 func (w *worker) read(ctx context.Context, b batch) error {
 	var e kv.Entry
 	err := w.reads.do(ctx, func() (err error) {
-		e, err = w.bucket.Get(ctx, w.key)
+		e, err = w.stored.Get(ctx)
 		return err
 	})
 	if err != nil {
@@ -286,14 +269,14 @@ func (w *worker) read(ctx context.Context, b batch) error {
 	if err != nil {
 		return err
 	}
-	w.record, w.revision = record, e.Rev
+	w.record, w.revision, w.readAge = record, e.Rev, w.bucket.Age(e)
 	w.noteArrivals(b, e.Rev)
 	return nil
 }
 
 // write stores next if the key still has w.revision, and notifies the nodes to which it gives a slot.
 func (w *worker) write(ctx context.Context, self lockrecord.Owner, next lockrecord.Record, b batch) error {
-	if wait := time.Until(b.delayUntil); wait > 0 && w.conflicts < maxQuickRetries {
+	if wait := time.Until(b.delayUntil); wait > 0 && w.contention.conflicts < maxQuickRetries {
 		_ = pause.For(ctx, wait)
 	}
 	write := kv.Write{Key: w.key, Value: next.Encode(), GuardRev: w.revision}
@@ -302,7 +285,7 @@ func (w *worker) write(ctx context.Context, self lockrecord.Owner, next lockreco
 	}
 	var revision uint64
 	err := w.writes.do(ctx, func() (err error) {
-		revision, err = w.bucket.Put(ctx, write)
+		revision, err = w.stored.Put(ctx, write)
 		return err
 	})
 	if err == nil || errors.Is(err, kv.ErrUnknown) || errors.Is(err, kv.ErrReplaced) {
@@ -323,7 +306,7 @@ func (w *worker) write(ctx context.Context, self lockrecord.Owner, next lockreco
 	}
 	w.noteArrivals(b, w.revision)
 	next.First = cmp.Or(next.First, revision)
-	w.record, w.revision, w.deletedAt = next, revision, time.Time{}
+	w.record, w.revision, w.readAge, w.deletedAt = next, revision, 0, time.Time{}
 	return nil
 }
 

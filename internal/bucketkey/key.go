@@ -42,6 +42,7 @@ const (
 	AllEvictions   = prefixEviction + ">"
 	AllLapses      = prefixReserved + "*" + suffixLapse
 	AllLocks       = prefixLock + "*"
+	AllLockPages   = prefixPage + "*.*.*." + AllLocks
 )
 
 // Open is the key of the record that opens the bucket, and states the fabric's level and longest lease.
@@ -112,6 +113,12 @@ func Lock(hash string) string { return prefixLock + hash }
 
 // LockSweep exists for a while after a process has started to remove crashed processes from all locks.
 const LockSweep = prefixReserved + Everybody + ".lock-sweep"
+
+// LockRevocation returns the key of the last request that the holders of a lock release it. hash is that of [Lock].
+func LockRevocation(hash string) string { return reserved(Everybody, "lock-revoke."+hash) }
+
+// Silence returns the key of the record of how long a PID has not renewed its session.
+func Silence(pid string) string { return reserved(Everybody, "silence."+token.WritePID(pid)) }
 
 // Pages returns a pattern for the pages of long records that the PID writer stores.
 func Pages(writer string) string { return prefixPage + token.WritePID(writer) + ".>" }

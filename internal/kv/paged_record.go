@@ -240,7 +240,7 @@ func (s *pageSet) join(e Entry, pages [][]byte) (Entry, error) {
 	if crc32.Checksum(value, castagnoli) != s.sum {
 		return e, errTorn
 	}
-	e.Value, e.Pages = value, s.count
+	e.Value, e.Pages, e.pages = value, s.count, s
 	return e, nil
 }
 

@@ -14,7 +14,7 @@ import (
 // Pages are removed only when it is certain that no record needs them, now or later. Either of two facts
 // proves that:
 //
-//   - This process has written the record and then another one of the same key, and both were acknowledged.
+//   - This process has written or read the record, and then a write of the same key was acknowledged.
 //   - The guard key no longer has the revision that the write requires, so the head can never be stored,
 //     and the newest record of the head's key is another one. Both reads may be stale, so each is confirmed
 //     by a compare-and-set of a scratch key on the revision that was read.
@@ -147,11 +147,11 @@ func (b *Bucket) confirmRevision(ctx context.Context, key string, rev uint64) er
 
 // Sweep removes the pages of all processes that belong to no record and never will.
 func (b *Bucket) Sweep(ctx context.Context) error {
-	if b.cfg.PID == "" || !b.mayWritePages(ctx) {
+	if b.cfg.PID == "" {
 		return nil
 	}
 	l, err := b.keys(ctx, KeyPages("*"))
-	if err != nil {
+	if err != nil || len(l.keys) == 0 || !b.mayWritePages(ctx) {
 		return err
 	}
 	sets := map[string]*pageSet{}

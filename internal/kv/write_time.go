@@ -30,6 +30,16 @@ func (b *Bucket) noteServerTime(server, sent time.Time) {
 	}
 }
 
+// Age estimates how long ago e, which comes from a read, was stored. It does no I/O. The estimate compares clocks, so
+// use it only to decide when to check something.
+func (b *Bucket) Age(e Entry) time.Duration {
+	now := time.Now()
+	if offset := b.clockOffset.Load(); offset != nil {
+		now = now.Add(*offset)
+	}
+	return max(now.Sub(e.Stored), 0)
+}
+
 // stampTime adds headerTime to the write of a record from which the history derives events.
 func (b *Bucket) stampTime(key string, h nats.Header) {
 	isLapse := strings.HasPrefix(key, "n.") && strings.HasSuffix(key, ".lapse")

@@ -5,30 +5,20 @@ import (
 	"errors"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // The functions in this file are for package lock, whose records name incarnations as claims do.
 
-// AwaitOver waits until incarnation inc of pid is over, and ends it when its lease has expired. Calls for the same
-// incarnation share one watch.
-func (s *Session) AwaitOver(ctx context.Context, pid string, inc uint64) error {
-	wait, leave := s.joinEndWait(pid, inc, true)
-	defer leave()
-	select {
-	case <-wait.done:
-		return wait.err
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
-
 // EndIfSilent ends incarnation inc of pid unless it renews its lease, and reports whether it is over. That takes up to
 // the incarnation's lease. If ctx ends first, the challenge continues in the background, so that a caller that only
-// waits briefly succeeds on a later call.
+// waits briefly succeeds on a later call. If this session leaves first, other processes continue it: see
+// silence_record.go. Calls for the same incarnation share one challenge.
 func (s *Session) EndIfSilent(ctx context.Context, pid string, inc uint64) (over bool, err error) {
 	wait, _ := s.joinSharedWait(waitKey{waitForSilence, pid, inc}, func(ctx context.Context) error {
-		return s.awaitExpiryUnlessRenewed(ctx, pid, inc)
+		return s.Challenger(pid, inc).awaitRenewalOrExpiry(ctx)
 	})
 	select {
 	case <-wait.done:
@@ -39,6 +29,42 @@ func (s *Session) EndIfSilent(ctx context.Context, pid string, inc uint64) (over
 	case <-ctx.Done():
 		return false, context.Cause(ctx)
 	}
+}
+
+// awaitRenewalOrExpiry returns [ErrTaken] when the incarnation has renewed its lease, and nil when it is over. Watches
+// cost subscriptions and several reads, so it starts them only when a renewal is overdue. A live incarnation costs two
+// reads.
+func (c *Challenger) awaitRenewalOrExpiry(ctx context.Context) error {
+	s := c.s
+	e, err := s.b.Get(ctx, KeySession(c.pid))
+	if err != nil {
+		return err
+	}
+	c.See(e)
+	if wait := overdueAfter(c.silence.lease) - s.b.Age(e); wait > 0 && isSession(e, c.inc) {
+		if err := pause.For(ctx, wait); err != nil {
+			return err
+		}
+		if e, err = s.b.Get(ctx, KeySession(c.pid)); err != nil {
+			return err
+		}
+		if c.See(e) {
+			return ErrTaken
+		}
+	}
+	if over, err := s.IsOver(ctx, c.pid, c.inc); over || err != nil {
+		return err
+	}
+	c.silenceRecord, err = s.b.WatchRecord(ctx, bucketkey.Silence(c.pid))
+	if err != nil {
+		return err
+	}
+	defer c.silenceRecord.Close()
+	err = c.awaitExpiry(ctx, func() error { return ErrTaken })
+	if err != nil && ctx.Err() != nil {
+		c.storeSilence(ctx)
+	}
+	return err
 }
 
 // LongestWait returns how long it takes until every lease that is no longer renewed has expired, if it is not longer

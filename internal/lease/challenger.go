@@ -26,6 +26,9 @@ type Challenger struct {
 	silence   Silence
 	// lastErr is why the last attempt to end the incarnation failed.
 	lastErr error
+	// silenceRecord watches what other challengers have seen, and silenceRecordRev is its last revision. It may be nil.
+	silenceRecord    *kv.Watch
+	silenceRecordRev uint64
 }
 
 // Challenger returns a challenger for incarnation inc of pid. The caller must have seen that incarnation
@@ -125,6 +128,12 @@ func (s *Session) markDead(ctx context.Context, pid string, inc uint64, last, gu
 // is not nil, awaitExpiry calls it at the first renewal and returns its error. It also returns an error if
 // this process lacks the permission to end the incarnation, or if the bucket is lost.
 func (s *Session) awaitExpiry(ctx context.Context, pid string, inc uint64, alive func() error) error {
+	return s.Challenger(pid, inc).awaitExpiry(ctx, alive)
+}
+
+// awaitExpiry is [Session.awaitExpiry] for a challenger that may have seen the session already.
+func (c *Challenger) awaitExpiry(ctx context.Context, alive func() error) error {
+	s, pid, inc := c.s, c.pid, c.inc
 	claim, err := s.b.WatchRecord(ctx, KeyPID(pid))
 	if err != nil {
 		return err
@@ -135,12 +144,15 @@ func (s *Session) awaitExpiry(ctx context.Context, pid string, inc uint64, alive
 		return err
 	}
 	defer session.Close()
-	w := s.Challenger(pid, inc)
+	var silenceStored <-chan struct{}
+	if c.silenceRecord != nil {
+		silenceStored = c.silenceRecord.Changed()
+	}
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
 		vanished := false // the PID's claim has disappeared, as it does when the bucket is recreated
-		w.lastErr = nil
+		c.lastErr = nil
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -155,23 +167,29 @@ func (s *Session) awaitExpiry(ctx context.Context, pid string, inc uint64, alive
 		case <-session.Changed():
 			entries, synced := session.Take()
 			for _, e := range entries {
-				if w.See(e) && alive != nil {
+				if c.See(e) && alive != nil {
 					return alive()
 				}
 			}
-			if synced && w.silence.since.IsZero() {
-				w.See(kv.Entry{Key: KeySession(pid), Seen: time.Now()})
+			if synced && c.silence.since.IsZero() {
+				c.See(kv.Entry{Key: KeySession(pid), Seen: time.Now()})
+			}
+		case <-silenceStored:
+			entries, _ := c.silenceRecord.Take()
+			for _, e := range entries {
+				c.silenceRecordRev = e.Rev
+				c.adoptSilence(e)
 			}
 		case <-timer.C:
 		}
-		over, wait := w.Challenge(ctx)
+		over, wait := c.Challenge(ctx)
 		if over {
 			return nil
 		}
-		if errors.Is(w.lastErr, kv.ErrPermission) || errors.Is(w.lastErr, kv.ErrReplaced) {
-			return w.lastErr
+		if errors.Is(c.lastErr, kv.ErrPermission) || errors.Is(c.lastErr, kv.ErrReplaced) {
+			return c.lastErr
 		}
-		if (vanished || errors.Is(w.lastErr, kv.ErrNoBucket)) && s.b.Gone(ctx) {
+		if (vanished || errors.Is(c.lastErr, kv.ErrNoBucket)) && s.b.Gone(ctx) {
 			return fmt.Errorf("%w while waiting for another process's lease", kv.ErrReplaced)
 		}
 		timer.Reset(wait)

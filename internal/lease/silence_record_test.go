@@ -1,0 +1,40 @@
+package lease
+
+import (
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+func TestGoldenSilenceRecord(t *testing.T) {
+	want := silenceRecord{Key: bucketkey.Silence("web.1"), Inc: 900, Rev: 1010, SilentMS: 2400}
+	stored := natstest.OpenGolden(t, "level5/silence.txt").JSON("silence", encode(want))
+	if got, err := parseSilence(kv.Entry{Key: want.Key, Rev: 1011, Value: stored}); err != nil || got != want {
+		t.Errorf("%s is parsed as %+v, %v, want %+v", stored, got, err, want)
+	}
+}
+
+func TestChallengerAdoptsOnlyTheSilenceOfItsRevision(t *testing.T) {
+	key, now := bucketkey.Silence("a"), time.Now()
+	for _, row := range []struct {
+		name   string
+		record silenceRecord
+		want   time.Duration
+	}{
+		{"longer", silenceRecord{key, 7, 10, 3000}, 3 * time.Second},
+		{"shorter", silenceRecord{key, 7, 10, 500}, time.Second},
+		{"another revision", silenceRecord{key, 7, 9, 3000}, time.Second},
+		{"another incarnation", silenceRecord{key, 6, 10, 3000}, time.Second},
+		{"another key", silenceRecord{"x", 7, 10, 3000}, time.Second},
+		{"overflow", silenceRecord{key, 7, 10, 1 << 62}, time.Second},
+	} {
+		c := Challenger{pid: "a", inc: 7, silence: Silence{rev: 10, since: now.Add(-time.Second)}}
+		c.adoptSilence(kv.Entry{Key: key, Rev: 11, Value: encode(row.record), Seen: now})
+		if got := now.Sub(c.silence.since); got != row.want {
+			t.Errorf("%s: the silence is %v, want %v", row.name, got, row.want)
+		}
+	}
+}

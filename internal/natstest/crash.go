@@ -1,0 +1,21 @@
+package natstest
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// RestartAsAfterCrash restarts the server without the indexes that a clean shutdown writes. It then rebuilds its
+// streams from their message files, as it does after it was killed.
+func (s *Server) RestartAsAfterCrash() {
+	s.t.Helper()
+	s.Stop()
+	Check(s.t, filepath.WalkDir(s.StoreDir(), func(path string, d fs.DirEntry, err error) error {
+		if err == nil && (d.Name() == "index.db" || d.Name() == "thw.db") {
+			return os.Remove(path)
+		}
+		return err
+	}))
+	s.Start()
+}
