@@ -42,6 +42,7 @@ func TestOnlyRunControlsCommands(t *testing.T) {
 				runs++
 			case receiver != nil && receiver.Name == "syscall" && fun.Sel.Name == "Signal": // a conversion
 			case f.name == root+"/internal/cli/app.go" && fun.Sel.Name == "Abort": // a second signal, which Run handles
+			case fun.Sel.Name == "Abort" && len(call.Args) > 0: // of a byte stream
 			case slices.Contains(processControls.calls, fun.Sel.Name):
 				t.Errorf("%s calls %s: only process.Run may signal a command", f.name, fun.Sel.Name)
 			}
