@@ -2,16 +2,18 @@ package tests
 
 import (
 	"go/ast"
+	"go/types"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 )
 
-// processControls are the packages and functions with which a program starts or signals other processes.
-var processControls = struct{ imports, calls []string }{
-	imports: []string{"os/exec"},
-	calls:   []string{"Kill", "Killpg", "Tgkill", "PidfdSendSignal", "Signal", "FindProcess", "StartProcess", "ForkExec", "Abort", "OnAbort"},
-}
+// processControls are the functions with which a program starts or signals other processes, apart from those of os/exec.
+var processControls = []string{"Kill", "Killpg", "Tgkill", "PidfdSendSignal", "Signal", "FindProcess", "StartProcess", "ForkExec", "OnAbort"}
+
+// abortOfApp matches a call of cli.App.Abort, which kills all commands. Byte streams have a method of that name too.
+var abortOfApp = regexp.MustCompile(`(^a|\bapp)\.Abort$`)
 
 // process.Run alone starts a user's command, signals it and limits its time, so that all wrappers keep one contract. It returns
 // no handle on the command, so a wrapper could only get around it with the calls that this test looks for.
@@ -27,7 +29,7 @@ func TestOnlyRunControlsCommands(t *testing.T) {
 			continue
 		}
 		for _, spec := range f.ast.Imports {
-			if slices.Contains(processControls.imports, strings.Trim(spec.Path.Value, `"`)) {
+			if spec.Path.Value == `"os/exec"` {
 				t.Errorf("%s imports %s: use process.Run", f.name, spec.Path.Value)
 			}
 		}
@@ -36,15 +38,13 @@ func TestOnlyRunControlsCommands(t *testing.T) {
 			if !ok {
 				continue
 			}
-			receiver, _ := fun.X.(*ast.Ident)
-			switch {
-			case receiver != nil && receiver.Name == "process" && fun.Sel.Name == "Run":
+			switch name := types.ExprString(fun); {
+			case name == "process.Run":
 				runs++
-			case receiver != nil && receiver.Name == "syscall" && fun.Sel.Name == "Signal": // a conversion
-			case f.name == root+"/internal/cli/app.go" && fun.Sel.Name == "Abort": // a second signal, which Run handles
-			case fun.Sel.Name == "Abort" && len(call.Args) > 0: // of a byte stream
-			case slices.Contains(processControls.calls, fun.Sel.Name):
-				t.Errorf("%s calls %s: only process.Run may signal a command", f.name, fun.Sel.Name)
+			case name == "syscall.Signal": // a conversion
+			case name == "a.Abort" && f.dir() == root+"/internal/cli": // for a second signal, which Run handles
+			case slices.Contains(processControls, fun.Sel.Name), abortOfApp.MatchString(name):
+				t.Errorf("%s calls %s: only process.Run may signal a command", f.name, name)
 			}
 		}
 	}
