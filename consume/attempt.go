@@ -36,6 +36,10 @@ func (c *Consumer) attemptMessage(ctx context.Context, cancel context.CancelCaus
 		return c.skipMessage(m, plan.skip)
 	}
 	err := c.callHandler(ctx, item, m, plan)
+	notBegun := errors.Is(err, ErrNotBegun)
+	if !notBegun {
+		c.fault.clear()
+	}
 	switch {
 	case errors.Is(err, errStraggler):
 		return workResult{}
@@ -45,6 +49,8 @@ func (c *Consumer) attemptMessage(ctx context.Context, cancel context.CancelCaus
 		return workResult{disposition: failed, failure: "its handler was canceled"}
 	case ctx.Err() != nil || c.ctx.Err() != nil: // a canceled handler has not failed
 		return workResult{}
+	case notBegun:
+		return c.postponeNotBegun(m, err)
 	case errors.Is(err, ErrCrashed) && !item.redelivery:
 		return workResult{backoff: c.cfg.backoff(m.Attempt)}
 	}

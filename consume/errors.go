@@ -28,6 +28,10 @@ var (
 	// handler that delegates to another process returns it, wrapped or not, if that process has crashed.
 	// This counts as a crash, so the message is skipped only if it ran alone.
 	ErrCrashed = errors.New("consume: the process crashed while it handled the message")
+	// ErrNotBegun is for a handler to wrap in its error if it could not begin to handle the message because of a
+	// fault of this host, such as a missing program. The message is retried after a backoff, and uses up no attempt.
+	// After three such errors in a row, package status reports a problem, and the process is not ready.
+	ErrNotBegun = errors.New("consume: handler not begun")
 	// ErrSkipped is the reason for skipping a message after [SkipMessage], and the cause with which its
 	// handler's context is canceled.
 	ErrSkipped = errors.New("consume: skipped on request")

@@ -43,6 +43,7 @@ func (c *Consumer) onRevoke(ctx context.Context, parts []int) {
 		stop(true, false) // the other partitions continue meanwhile
 	}
 	stop(false, detach)
+	c.fault.clear()
 	err := c.storeRevoked(context.WithoutCancel(ctx), revoked, stragglers) // ctx may be canceled
 	if err != nil {
 		c.cfg.Logger.Warn("cannot store the progress of partitions that move; their next owners will handle some messages again", "stream", c.cfg.Stream, "err", err)

@@ -134,11 +134,31 @@ func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 //
 // If f returns while the term holds or is suspended (Config.HoldOnSuspend), or if f has ended the term
 // itself, Lead resigns and returns f's error. If the term was lost or another process requested it, Lead
-// waits for f, discards its error, and campaigns again.
+// waits for f, logs its error, and campaigns again. An error that f returns before its context is canceled
+// is logged and stored as the term's failure: see [Term.Fail]. This node is no longer a candidate then, so
+// either call Lead again or end the process.
 //
 // If ctx is done first, Lead returns its cause. If the node is closed, Lead returns the reason.
 func (e *Election) Lead(ctx context.Context, f func(context.Context, *Term) error) error {
-	return e.leadWithPolicy(ctx, lease.Policy{}, f)
+	return e.leadWithPolicy(ctx, lease.Policy{}, func(ctx context.Context, t *Term) error {
+		err := f(ctx, t)
+		t.reportResult(ctx, err)
+		return err
+	})
+}
+
+// reportResult records or logs the error that the function of Lead has returned. If the function had been told to
+// finish, its error does not mark the term as failed, because it probably only says how the work was interrupted.
+func (t *Term) reportResult(ctx context.Context, err error) {
+	if err == nil || errors.Is(err, fabric.ErrDraining) {
+		return
+	}
+	switch cause := t.stopCause(ctx); {
+	case cause == nil:
+		t.Fail(err)
+	case !errors.Is(err, cause) && !errors.Is(err, context.Canceled) && !errors.Is(err, ctx.Err()):
+		t.e.cfg.Logger.Warn("the leader's work failed while it was stopping", "election", t.e.cfg.Name, "pid", t.e.node.PID(), "term", t.Number(), "err", err)
+	}
 }
 
 func (e *Election) leadWithPolicy(ctx context.Context, p lease.Policy, f func(context.Context, *Term) error) error {
@@ -185,12 +205,16 @@ func (e *Election) leadOneTerm(ctx context.Context, t *Term, f func(context.Cont
 	return false, nil
 }
 
+// errPanicked is the failure of a term whose function did not return.
+var errPanicked = errors.New("panic")
+
 // callGuarded calls f, and resigns if f panics. The program may recover and keep renewing its lease, and
 // then nobody else could ever lead.
 func (t *Term) callGuarded(ctx context.Context, f func(context.Context, *Term) error) error {
 	returned := false
 	defer func() {
 		if !returned {
+			t.grant.Fail(errPanicked)
 			ended, cancel := context.WithCancel(context.WithoutCancel(ctx))
 			cancel()
 			_ = t.Resign(ended) // continues in the background

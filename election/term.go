@@ -130,6 +130,21 @@ func (t *Term) Number() uint64 { return t.grant.Term }
 // revision at which the claim was taken.
 func (t *Term) Token() uint64 { return t.grant.Token }
 
+// Fail logs that the leader's work has failed with err, and marks the term as failed. It does not end the term: call
+// [Term.Resign] or [Term.Transfer] next, which then store the failure. [Election.Lead] does both if its function
+// returns an error. If err is nil, Fail does nothing.
+//
+// The history shows the first 256 bytes of the error's text, which every observer of the fabric can read. Package
+// status reports a problem if no candidate takes over, or if three terms in a row fail within a minute each. The
+// failure of a job is stored with its run instead: see [Term.End].
+func (t *Term) Fail(err error) {
+	if err == nil {
+		return
+	}
+	t.grant.Fail(err)
+	t.e.cfg.Logger.Error("the leader's work failed", "election", t.e.cfg.Name, "pid", t.e.node.PID(), "term", t.Number(), "err", err)
+}
+
 // Resign ends the term and releases the claim. Stop the leader's work first, because another process may
 // lead as soon as the claim is released. If a process has requested the claim, it gets the first chance.
 // Resign may be called after the term has ended, and more than once.

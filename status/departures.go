@@ -63,6 +63,7 @@ func (s *snapshot) departure(pid string, inc uint64, by roster.Sign, host string
 		d.Time, d.Host = s.viewStored, r.Host
 	case !r.Held():
 		d.Time, d.Failed = earliest(r.Until, e.Stored), !r.Left()
+		d.Failure = failureOf(pid, r.Failure)
 		d.life = lifetime{joined: r.Joined, renewed: r.Renewed, endRev: e.Rev}
 		if r.Left() || !r.Until.IsZero() && !r.Quiet { // in other records, Host is that of the process that recorded the failure
 			d.Host = cmp.Or(host, r.Host)

@@ -105,6 +105,8 @@ type Member struct {
 	// Silent is set if the request for Vitals timed out. The member has just exited, hangs, or is
 	// overloaded.
 	Silent bool `json:"silent,omitempty"`
+	// Failure is set while the member's work keeps failing.
+	Failure *Failure `json:"failure,omitempty"`
 }
 
 // A Holding is a member's share of one balance group.
@@ -168,6 +170,8 @@ type Departure struct {
 	Connected bool `json:"connected,omitempty"`
 	// ReplacedBy is a member that joined after this one failed, and has taken its place in the same groups.
 	ReplacedBy fabric.PID `json:"replaced_by,omitempty"`
+	// Failure is set if the member left because its program had failed.
+	Failure *Failure `json:"failure,omitempty"`
 
 	life    lifetime
 	listed  bool       // the list of members still includes it
@@ -189,13 +193,17 @@ type Election struct {
 	Job bool `json:"job,omitempty"`
 	// Seat is set if the election is one of the slots of a [Limit].
 	Seat bool `json:"seat,omitempty"`
-	// Lost is the last leader, if it failed and no candidate has taken over since.
+	// Lost is the last leader, if it or its work failed and no candidate has taken over since.
 	Lost fabric.PID `json:"lost,omitempty"`
 	// Ended is when the last term ended, on the server's clock. It is zero during a term, or if the time is
 	// unknown.
 	Ended time.Time `json:"ended,omitzero"`
 	// PreemptionLoop is set while a preferred candidate keeps taking over and failing.
 	PreemptionLoop *PreemptionLoop `json:"preemption_loop,omitempty"`
+	// Failure is set if the work of the last leader has failed, until another leader has led for a minute or resigned.
+	Failure *Failure `json:"failure,omitempty"`
+
+	failedLast bool // Lost is set because of Failure, and not because of a crash
 }
 
 // Idle reports whether the election belongs to a job that is between runs.

@@ -165,6 +165,7 @@ func (b *historyBuilder) applyMemberView(p kv.Past) {
 			b.emitDeparture(m.PID, m.Inc, leaseGap{from: p.Stored, leftCleanly: !s.Departure.Failed}, reason)
 		}
 	}
+	b.emitFailingWork(before, v, p.Stored)
 }
 
 // ledBy returns the elections whose latest term belongs to an incarnation. Each name is surrounded by
@@ -212,6 +213,7 @@ func (b *historyBuilder) applyClaim(name string, p kv.Past) {
 		e.Time = p.Stored
 		b.emit(e)
 	}
+	last := before.last
 	before.last, b.terms[name] = r, before
 	switch h := r.Holder(p.Rev); {
 	case !r.Held():
@@ -225,6 +227,7 @@ func (b *historyBuilder) applyClaim(name string, p kv.Past) {
 	case h.Token != before.token:
 		t := &term{name: name, claim: r, last: r, token: h.Token, began: p.Stored}
 		if !isJob {
+			b.emitMissedFailure(name, last, r, p.Stored)
 			b.emitTermStart(before, t)
 		}
 		b.supersedeTerm(before, p.Stored)
@@ -306,6 +309,9 @@ func (b *historyBuilder) applyRelease(t *term, r lease.ClaimRecord, stored time.
 	e := t.vacancyEvent(at, t.claim.PID+" resigned")
 	if r.To != "" {
 		e.Text = fmt.Sprintf("%s handed %s over to %s", t.claim.PID, t.name, r.To)
+	}
+	if r.Failure != nil {
+		e = failedTermEvent(t.name, r.Term, at, r.Failure)
 	}
 	b.emit(e)
 }

@@ -78,6 +78,7 @@ func (b *historyBuilder) applyPIDRecord(p kv.Past) {
 	if r.Until.After(p.Stored.Add(timeTolerance)) {
 		reason = "its process exited"
 	}
+	b.emitProgramFailure(r, p)
 	b.emitDeparture(r.PID, r.Inc, g, reason)
 }
 

@@ -22,6 +22,7 @@ const (
 	CodeMemberHung     Code = "member_hung"      // a member is connected, but does not renew its lease
 	CodeMemberDenied   Code = "member_denied"    // a member lacks the permission to renew its lease
 	CodeLeaseRenewLate Code = "lease_renew_late" // a member renews its lease shortly before it expires
+	CodeWorkFailing    Code = "work_failing"     // the workers, handlers or program of a member keep failing
 	CodeInboxFull      Code = "inbox_full"       // a member rejects messages
 	CodeInboxFilling   Code = "inbox_filling"    // a member will soon reject messages
 )
@@ -29,6 +30,7 @@ const (
 // Codes of problems with elections and balance groups.
 const (
 	CodeNoLeader         Code = "no_leader"          // the leader has failed, and no candidate has taken over
+	CodeLeaderFailing    Code = "leader_failing"     // the work of three leaders in a row has failed
 	CodeForeignRecord    Code = "foreign_record"     // natsfabric did not write the record of an election
 	CodeSlotHolderFailed Code = "slot_holder_failed" // a command under lead --at-most was interrupted by a crash
 	CodeGroupUnassigned  Code = "group_unassigned"   // indices or partitions have no holder

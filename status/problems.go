@@ -40,6 +40,7 @@ func (f *Fabric) findProblems() {
 	for i := range f.Members {
 		f.checkMember(&f.Members[i])
 	}
+	f.checkFailures()
 	f.checkJobs()
 	f.checkPreemptionLoops()
 	f.checkStreams()
@@ -55,6 +56,7 @@ func (f *Fabric) findPastProblems() {
 	stalled := f.checkStall()
 	f.checkDepartures(stalled)
 	f.checkAssignments(true)
+	f.checkFailures()
 	f.orderProblems()
 	for i := range f.Problems {
 		f.Problems[i].Fix, f.Problems[i].Next = "", ""
@@ -132,6 +134,9 @@ func (f *Fabric) checkAssignments(stalled bool) {
 			p.Fix = "stop the program that wrote it, and delete the record as doctor describes"
 			f.addProblem(CodeForeignRecord, p, f.command("doctor"), "the record of election %s was not written by natsfabric", e.Name)
 		case e.Lost == "" || e.Job || e.Seat: // an interrupted job has its own problem, and a free slot is normal
+		case e.failedLast:
+			p.causedBy, p.Fix = "", "fix the cause, then start a candidate; if the election is retired: "+f.command("election delete %s", e.Name)
+			f.addProblem(CodeNoLeader, p, details, "%s has had no leader since the work of %s failed: %s", e.Name, e.Lost, e.Failure.Text)
 		case stalled:
 			f.addProblem(CodeNoLeader, p, details, "%s has no leader", e.Name)
 		default:

@@ -213,6 +213,7 @@ func memberOf(m *roster.Member) Member {
 	return Member{
 		PID: fabric.PID(m.PID), Incarnation: m.Inc, Host: m.Host, State: Up, Since: m.Since.UTC(), Meta: meta, Zone: meta["zone"],
 		Level: level.Of(m.Level), NoInbox: m.NoInbox, Leads: []string{}, Holds: []Holding{},
+		Failure: failureOf(m.PID, lease.FailureIn(m.More)),
 	}
 }
 
@@ -262,6 +263,7 @@ func (s *snapshot) addElections(f *Fabric) {
 				m.Leads = append(m.Leads, one.Name)
 			}
 		}
+		s.addTermFailure(&one, v)
 		f.Elections = append(f.Elections, one)
 	}
 }

@@ -255,7 +255,7 @@ func (g *Grant) fenceUnknownWrites(ctx context.Context) error {
 	var err error
 	if w.pendingRewrite == nil {
 		r := g.record
-		r.Token, r.Nonce = g.Token, nuid.Next()
+		r.Token, r.Failure, r.Nonce = g.Token, g.earlierFailure(), nuid.Next()
 		w.pendingRewrite = &r
 		rev, err = g.c.s.b.Settle(ctx, g.c.key, w.rev, encode(r), 0)
 	} else {
@@ -304,6 +304,7 @@ func (g *Grant) releaseClaim(to string, ttl time.Duration) error {
 		w.rev, w.pendingRewrite = rev, nil
 	}
 	r := g.record
+	r.Failure = g.failure.Load()
 	if report := g.report.Load(); report != nil {
 		r.Job = report
 	}

@@ -33,7 +33,7 @@ func (s *Session) releasePID(ctx context.Context) {
 func (s *Session) writeLeft(ctx context.Context, inc uint64) error {
 	r := PIDRecord{
 		Key: KeyPID(s.cfg.PID), State: stateLeft, PID: s.cfg.PID, Inc: inc,
-		Host: s.cfg.Host, Since: time.Now().UTC(), Proc: s.processID, Nonce: nuid.Next(),
+		Host: s.cfg.Host, Since: time.Now().UTC(), Failure: s.failures.leaveFailure(), Proc: s.processID, Nonce: nuid.Next(),
 	}
 	return s.writeRelease(ctx, r.Key, inc, encode(r), leftPIDTTL)
 }

@@ -66,6 +66,9 @@ func (s *Session) takePID(ctx context.Context) (uint64, error) {
 				continue
 			}
 			prev = r.State
+			if r.Failure != nil {
+				s.inheritFailure(*r.Failure)
+			}
 		} else if e.Rev > removed { // the claim was deleted, and its holder may still be alive
 			last, err := s.b.Get(ctx, KeySession(s.cfg.PID))
 			if err == nil { // the holder can no longer renew its lease, but trusts it until it expires

@@ -1,0 +1,83 @@
+package lease
+
+import (
+	"cmp"
+	"encoding/json"
+	"strings"
+	"time"
+)
+
+const (
+	// FailureThreshold is how many failures in a row make a problem. One or two may be caused by a deployment.
+	FailureThreshold = 3
+	// StableAfter is how long work must run for its earlier failures to be forgotten.
+	StableAfter = time.Minute
+	// maxFailureText limits Failure.Text, in bytes.
+	maxFailureText = 256
+)
+
+// A Failure says that a user's work has failed. It is a field of three records, and grants nothing:
+//
+//   - In the claim of an election, it counts the terms that have failed in a row: see [Grant.Fail].
+//   - In the claim of a PID, it counts the processes that have left in a row because their program had failed: see
+//     [Session.ProgramFailed].
+//   - In SessionRecord.More, it says that work of a running process keeps failing: see [FailureTracker].
+type Failure struct {
+	Text  string `json:"text"`            // of the error
+	Count int    `json:"count,omitempty"` // not in a session, where each change would cost a new view
+	PID   string `json:"pid,omitempty"`   // in the claim of an election: the leader that failed last
+	Group string `json:"group,omitempty"` // in a session: the group of the work, if it has one
+}
+
+// failureText returns the text of err as it is stored.
+func failureText(err error) string {
+	return truncateText(cmp.Or(err.Error(), "an error with an empty message"), maxFailureText)
+}
+
+// truncateText returns at most limit bytes of text, as valid UTF-8.
+func truncateText(text string, limit int) string {
+	return strings.ToValidUTF8(text[:min(len(text), limit)], "")
+}
+
+// moreFields is the content of SessionRecord.More.
+type moreFields struct {
+	Failure *Failure `json:"failure,omitempty"`
+}
+
+// FailureIn returns the failure in the field More of a session or of a member in a view, or nil.
+func FailureIn(more json.RawMessage) *Failure {
+	var fields moreFields
+	if len(more) == 0 || json.Unmarshal(more, &fields) != nil {
+		return nil
+	}
+	return fields.Failure
+}
+
+// encodeMore returns SessionRecord.More for f. It shortens the text to fit, because readers refuse a session with a
+// longer field.
+func encodeMore(f Failure) json.RawMessage {
+	for {
+		more := encode(moreFields{&f})
+		if len(more) <= maxMore || f.Text == "" {
+			return more
+		}
+		f.Text = truncateText(f.Text, len(f.Text)-1)
+	}
+}
+
+// Fail marks the grant as failed. Its release then stores err, and counts the failures in a row.
+func (g *Grant) Fail(err error) {
+	f := Failure{Text: failureText(err), Count: 1, PID: g.record.PID}
+	if earlier := g.earlierFailure(); earlier != nil {
+		f.Count += earlier.Count
+	}
+	g.failure.Store(&f)
+}
+
+// earlierFailure returns the failure of the previous grant, unless this one has lasted for StableAfter.
+func (g *Grant) earlierFailure() *Failure {
+	if time.Since(g.began) >= StableAfter {
+		return nil
+	}
+	return g.record.Failure
+}

@@ -1,0 +1,137 @@
+package lease
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+)
+
+// A FailureTracker counts how often in a row one piece of work has failed, such as one worker of a balance group.
+// From FailureThreshold on, the session's record says so. The coordinator copies that into the view, where package
+// status and the history find it. If the work belongs to a group, the process is not ready either.
+//
+// A FailureTracker is safe for concurrent use. Call Reset when the work has ended.
+type FailureTracker struct {
+	s     *Session
+	group string
+
+	// s.failures.mu guards the fields below.
+	count  int
+	text   string      // of the failure that reached the threshold; it then stays, because a change costs a new view
+	stable *time.Timer // runs from Started until the next failure or reset
+}
+
+// A failureList has the trackers of a session that have reached the threshold.
+type failureList struct {
+	mu      sync.Mutex        // guards the fields below; no other lock is taken while it is held
+	failing []*FailureTracker // oldest first
+	onLeave *Failure          // see Session.ProgramFailed
+}
+
+// TrackFailures returns a tracker for a piece of work in a group.
+func (s *Session) TrackFailures(group string) *FailureTracker {
+	return &FailureTracker{s: s, group: group}
+}
+
+// Started resets the tracker after StableAfter, unless the work fails before.
+func (t *FailureTracker) Started() {
+	t.s.failures.mu.Lock()
+	defer t.s.failures.mu.Unlock()
+	if t.count == 0 || t.stable != nil {
+		return
+	}
+	var timer *time.Timer
+	timer = time.AfterFunc(StableAfter, func() {
+		t.s.failures.mu.Lock()
+		defer t.s.failures.mu.Unlock()
+		if t.stable == timer {
+			t.setCount(0, "")
+		}
+	})
+	t.stable = timer
+}
+
+// Failed counts a failure.
+func (t *FailureTracker) Failed(err error) {
+	text := failureText(err)
+	t.s.failures.mu.Lock()
+	defer t.s.failures.mu.Unlock()
+	t.setCount(t.count+1, text)
+}
+
+// Reset forgets the failures, because the work has succeeded or was stopped.
+func (t *FailureTracker) Reset() {
+	t.s.failures.mu.Lock()
+	defer t.s.failures.mu.Unlock()
+	t.setCount(0, "")
+}
+
+// setCount sets the count, and renews the session if its record has to change. The caller holds s.failures.mu.
+func (t *FailureTracker) setCount(count int, text string) {
+	if t.stable != nil {
+		t.stable.Stop()
+		t.stable = nil
+	}
+	was, is := t.count >= FailureThreshold, count >= FailureThreshold
+	t.count = count
+	if was == is {
+		return
+	}
+	list := &t.s.failures
+	t.text = text
+	list.failing = slices.DeleteFunc(list.failing, func(o *FailureTracker) bool { return o == t })
+	if is {
+		list.failing = append(list.failing, t)
+	}
+	t.s.Poke()
+}
+
+// ProgramFailed records that the process is about to leave because the program that it runs has failed. Leave then
+// stores err in the claim of the PID, so that the next process with this PID continues the count.
+func (s *Session) ProgramFailed(err error) {
+	text := failureText(err)
+	s.failures.mu.Lock()
+	defer s.failures.mu.Unlock()
+	s.failures.onLeave = &Failure{Text: text, Count: s.program.count + 1}
+}
+
+// inheritFailure continues the count of f, with which the previous process with this PID has left. So the problem
+// stays visible between two crashes of the program.
+func (s *Session) inheritFailure(f Failure) {
+	s.failures.mu.Lock()
+	s.program.setCount(f.Count, truncateText(f.Text, maxFailureText))
+	s.failures.mu.Unlock()
+	s.program.Started()
+}
+
+// leaveFailure returns the failure with which the process leaves, or nil.
+func (l *failureList) leaveFailure() *Failure {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.onLeave
+}
+
+// more returns SessionRecord.More. It has room for one failure, which is the oldest.
+func (l *failureList) more() json.RawMessage {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.failing) == 0 {
+		return nil
+	}
+	return encodeMore(Failure{Text: l.failing[0].text, Group: l.failing[0].group})
+}
+
+// notReadyReason is the session's readiness check. Failures of earlier processes do not count, because this one may
+// have the fix.
+func (l *failureList) notReadyReason() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, t := range l.failing {
+		if t.group != "" {
+			return fmt.Sprintf("group %s: its work has failed %d times in a row: %q", t.group, t.count, t.text)
+		}
+	}
+	return ""
+}
