@@ -224,3 +224,98 @@ func TestSlowNetworkIsNotSilence(t *testing.T) {
 		}
 	})
 }
+
+// Thousands of streams to one peer share one in-flight limit, so together they fill the network no more than one does.
+func TestManyStreamsOnSlowNetwork(t *testing.T) {
+	for _, c := range []struct{ streams, size int }{{200, 40_000}, {2000, 40_000}, {fabric.MaxStreams, 10_000}} {
+		t.Run(fmt.Sprint(c.streams), func(t *testing.T) {
+			if c.streams > 200 {
+				natstest.Slow(t)
+			}
+			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+				const rate = 1_250_000
+				hub, site := join(t, s, "hub"), join(t, s, "site", connectOver(s, limitRate(rate)))
+				await(t, hub, "hub", "site")
+				go discardStreams(t, site)
+				go func() {
+					_ = site.Handle(t.Context(), 1, func(context.Context, *fabric.Message) ([]byte, error) { return nil, nil })
+				}()
+				began, data := time.Now(), make([]byte, c.size)
+				results := make(chan error, c.streams)
+				for range c.streams {
+					go func() { results <- sendStream(t.Context(), hub, "site", data) }()
+				}
+				for len(results) < c.streams && !t.Failed() {
+					time.Sleep(100 * time.Millisecond)
+					if _, err := hub.Request(within(t, 2*time.Second), "site", nil); err != nil {
+						t.Errorf("a request %v after the streams began: %v", time.Since(began), err)
+					}
+				}
+				if took, ideal := time.Since(began), time.Duration(c.streams*c.size)*time.Second/rate; took > ideal*5/4 {
+					t.Errorf("took %v, want about %v", took, ideal)
+				}
+				for range c.streams {
+					natstest.Check(t, <-results)
+				}
+			})
+		})
+	}
+}
+
+// A stream returns its part of the shared in-flight limit, however it ends or stalls.
+func TestStalledStreamsDoNotBlockOthers(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		hub, site := join(t, s, "hub"), join(t, s, "site", connectOver(s, limitRate(1e6)))
+		await(t, hub, "hub", "site")
+		go func() {
+			for r, err := site.AcceptStream(t.Context()); err == nil; r, err = site.AcceptStream(t.Context()) {
+				switch r.Name {
+				case "rejected":
+					r.Abort()
+				case "file":
+					io.Copy(io.Discard, r)
+					r.Close()
+				}
+			}
+		}()
+		data := make([]byte, 30_000)
+		for _, name := range []string{"unread", "rejected", "canceled"} {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			for range 40 {
+				w := natstest.Must(hub.OpenStream(ctx, "site", name, -1))(t)
+				go func() {
+					w.Write(data)
+					w.Close()
+				}()
+			}
+			if name == "canceled" {
+				synctest.Wait()
+				cancel()
+			}
+			if err := sendStream(within(t, 3*time.Second), hub, "site", data); err != nil {
+				t.Errorf("a stream after 40 %s ones: %v", name, err)
+			}
+		}
+	})
+}
+
+// Streams that wait for their turn notice by themselves that the reader has crashed, instead of one after the other.
+func TestQueuedStreamsFailTogether(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		var link *natstest.Link
+		site := join(t, s, "site", connectOver(s, func(l *natstest.Link) { link = l; l.Rate(1e6) }))
+		hub := join(t, s, "hub", passive) // so nobody records the crash
+		const streams = 200
+		results := make(chan error, streams)
+		for range streams {
+			go func() { results <- sendStream(t.Context(), hub, site.PID(), make([]byte, 30_000)) }()
+		}
+		time.Sleep(time.Second)
+		link.Sever()
+		time.Sleep(40 * time.Second)
+		if got := len(results); got != streams {
+			t.Errorf("%d streams have ended 40 s after the crash, want %d", got, streams)
+		}
+	})
+}

@@ -75,13 +75,14 @@ type transportConfig struct {
 //	topics.mu -> Scope.mu of conn
 //	publish: Link.mu -> Publisher.mu -> borrowedBuf.mu; Publisher.mu -> flushTracker.mu
 //	publish: Link.mu, Publisher.mu -> bounceReporter.mu, queries.mu, call.Table.mu
+//	publish: Link.mu, linkTable.mu -> peerStreams.mu
 //	intake: Links.mu -> Link.mu -> Links.ackMu, memoryBudget.mu, bufferPool.mu
 //	intake: Link.mu -> inbox.mu, queries.mu, call.Table.mu
 //	mail: Receiver.uncountedMu -> Receiver.mu, Conn.mu of conn, the locks of internal/kv
 //	mail: sendBatcher.mu -> Scope.mu of conn
 //
 // No lock is acquired under these: throttle.mu, keyQueues.mu and that of a wake.Queue; in publish, destCache.mu and
-// linkTable.mu; in mail, Sender.mu and sendWindow.mu; in conn, Gate.mu and fastFailDialer.mu.
+// peerStreams.mu; in mail, Sender.mu and sendWindow.mu; in conn, Gate.mu and fastFailDialer.mu.
 //
 // The locks of nats.go come last. Their holder may block until the server reads, so every lock under which
 // something is published or subscribed can be held that long: Link.mu, Publisher.mu and borrowedBuf.mu of

@@ -6,7 +6,8 @@
 //	Post       publishes or queues a message that may be lost (post.go)
 //	Link.Send  splits a large message into parts (link_parts.go), numbers it (link.go), and keeps
 //	           it until it is acknowledged (link_retransmit.go)
-//	OpenStream opens a link for a byte stream (stream.go)
+//	OpenStream opens a link for a byte stream (stream.go), which shares an in-flight limit with the
+//	           other streams to its peer (stream_inflight.go)
 //	Run        publishes the queue (run.go)
 //	emit       writes a message to the connection (run.go)
 //

@@ -242,8 +242,8 @@ func (l *Link) HasRoom(size uint64) bool {
 	return l.hasRoom(size)
 }
 
-// hasRoom is HasRoom for a caller that holds l.mu. The in-flight limit does not apply to empty items, such
-// as the end of a stream.
+// hasRoom is HasRoom for a caller that holds l.mu. The link's in-flight limit applies neither to empty
+// items nor to a stream, which shares that of its peer.
 func (l *Link) hasRoom(size uint64) bool {
-	return l.win.HasRoom(size) && (size == 0 || l.inflight.HasRoom())
+	return l.win.HasRoom(size) && (size == 0 || l.IsStream() || l.inflight.HasRoom())
 }

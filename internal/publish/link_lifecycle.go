@@ -25,12 +25,19 @@ func (l *Link) Tick(now time.Time, incarnation uint64) (waits, suspect bool, why
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.err != nil || l.idle() {
-		if l.isOpenStream() && !now.Before(l.timer.due) {
-			l.timer.due = now.Add(streamKeepaliveInterval) // keepalive: the reader must know that the writer is still there
-			l.sendProbe()
-		}
+	if l.err != nil || l.idle() && !l.IsStream() {
 		return false, false, why
+	}
+	if l.idle() {
+		l.tickKeepalive(now)
+		// A queued writer goes on below, where unanswered keepalives make the receiver suspect. Otherwise the queued streams
+		// to a crashed receiver would fail one after the other.
+		if !l.stream.queued {
+			if !now.Before(l.timer.due) {
+				l.sendProbe()
+			}
+			return false, false, why
+		}
 	}
 	reached := l.mayHaveReceived()
 	probeDue, suspect, why := l.timer.check(now)

@@ -43,6 +43,9 @@ func (l *Link) handleAck(st window.State, code string, now time.Time) {
 		n++
 	}
 	l.inflight.HandleAck(bytes, now)
+	if l.IsStream() {
+		l.releaseShare(bytes, retransmit, now)
+	}
 	l.maxGranted = max(l.maxGranted, st.Grant.Bytes-min(st.Grant.Bytes, l.inflight.Acked()))
 	l.pub.ackedBytes.Add(int64(bytes))
 	l.unacked = l.unacked[n:]

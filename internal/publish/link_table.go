@@ -16,15 +16,15 @@ import (
 type linkTable struct {
 	wake wake.Signal // a link needs a Tick soon
 
-	mu        sync.Mutex       // guards the fields below
-	bySubject map[string]*Link // the current message link for each destination subject
-	byName    map[string]*Link // all links, including streams
-	streams   map[string]int   // the number of streams to each PID
+	mu        sync.Mutex              // guards the fields below
+	bySubject map[string]*Link        // the current message link for each destination subject
+	byName    map[string]*Link        // all links, including streams
+	streams   map[string]*peerStreams // for each PID that has streams
 }
 
 func (table *linkTable) init() {
 	table.wake = wake.NewSignal()
-	table.streams = make(map[string]int)
+	table.streams = make(map[string]*peerStreams)
 	table.bySubject, table.byName = make(map[string]*Link), make(map[string]*Link)
 }
 
@@ -44,8 +44,10 @@ func (table *linkTable) remove(l *Link) {
 	table.mu.Lock()
 	defer table.mu.Unlock()
 	if table.byName[l.name] == l && l.IsStream() {
-		table.streams[l.To()]--
-		if table.streams[l.To()] == 0 {
+		l.stream.share.close(time.Now())
+		peer := l.stream.share.peer
+		peer.open--
+		if peer.open == 0 {
 			delete(table.streams, l.To())
 		}
 	}

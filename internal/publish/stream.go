@@ -3,6 +3,7 @@ package publish
 import (
 	"context"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/errdefs"
@@ -17,10 +18,14 @@ type streamState struct {
 	header    []byte // the size and the name of the stream
 	probeType string
 	openedAt  time.Time
+	share     inflightShare
 
 	// Link.mu guards the fields below.
 	accepted bool // the reader's program has accepted the stream
 	ended    bool // the end of the stream, or an abort, has been sent
+	queued   bool // the writer waits for the in-flight limit
+	// keepaliveAt is when the stream next probes, if it expects no ack then.
+	keepaliveAt time.Time
 }
 
 // OpenStream creates the link for a byte stream to a process, and announces it with a probe. header describes
@@ -43,10 +48,16 @@ func (pub *Publisher) newStream(to string, st *streamState) (*Link, error) {
 	table := &pub.links
 	table.mu.Lock()
 	defer table.mu.Unlock()
-	if table.streams[to] >= wire.MaxStreamsPerPeer {
+	peer := table.streams[to]
+	if peer == nil {
+		peer = new(peerStreams)
+		table.streams[to] = peer
+	}
+	if peer.open >= wire.MaxStreamsPerPeer {
 		return nil, fmt.Errorf("%w: %d are open to this process, which is the limit: close some first", errdefs.ErrTooManyStreams, wire.MaxStreamsPerPeer)
 	}
-	table.streams[to]++
+	peer.open++
+	st.share.peer, st.keepaliveAt = peer, st.openedAt.Add(streamKeepaliveInterval)
 	l := pub.newLink(&Dest{PID: to, replyPrefix: pub.cfg.Subjects.Reply(pub.cfg.PID, to), OneWayKind: wire.KindSend})
 	l.dest.Subject, l.stream, l.win = pub.cfg.Subjects.Chunk(to, l.name), st, window.NewSender(wire.FirstStreamGrant)
 	l.timer = newProbeTimer(st.openedAt)
@@ -73,8 +84,59 @@ func (l *Link) AwaitSpace(ctx context.Context) (int, error) {
 	return int(min(l.win.FreeBytes(), wire.MaxPart)), l.err
 }
 
-// Write sends one part of a stream. It blocks while the window is full.
-func (l *Link) Write(ctx context.Context, it *wire.Item) error { return l.send(ctx, it, nil, 0) }
+// Write sends one part of a stream. It blocks while the window is full, or the streams to this peer have too much in
+// flight. After an error, the caller must end the stream.
+func (l *Link) Write(ctx context.Context, it *wire.Item) error {
+	if size := it.Size(); size > 0 {
+		if err := l.awaitAdmission(ctx, size); err != nil {
+			return err
+		}
+	}
+	return l.send(ctx, it, nil, 0)
+}
+
+// awaitAdmission waits until the in-flight limit of the peer admits size bytes, or the link fails.
+func (l *Link) awaitAdmission(ctx context.Context, size uint64) error {
+	settled := l.stream.share.request(size)
+	if settled == nil {
+		return nil
+	}
+	l.setQueued(true)
+	defer l.setQueued(false)
+	select {
+	case <-settled:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("the streams to %s have too much in flight: %w", l.dest.PID, context.Cause(ctx))
+	case <-l.pub.ctx.Done():
+		return errdefs.ErrClosed
+	}
+}
+
+func (l *Link) setQueued(queued bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.stream.queued = queued
+}
+
+// releaseShare returns acknowledged bytes to the in-flight limit of the peer. The end of a stream is acknowledged only
+// when the reader closes it, and it may be in one packet with data. That data has arrived, and must not hold up other
+// streams meanwhile. The caller holds l.mu.
+func (l *Link) releaseShare(ackedBytes uint64, lost bool, now time.Time) {
+	if onlyEndLeft := l.stream.ended && l.win.Acked()+2 == l.win.Next(); onlyEndLeft {
+		ackedBytes = math.MaxUint64
+	}
+	l.stream.share.handleAck(ackedBytes, lost, now)
+}
+
+// tickKeepalive makes the probe timer of an idle stream follow the keepalives, which show the reader that the writer is
+// still there. The caller holds l.mu.
+func (l *Link) tickKeepalive(now time.Time) {
+	l.timer.due = l.stream.keepaliveAt
+	if !now.Before(l.stream.keepaliveAt) {
+		l.stream.keepaliveAt = now.Add(streamKeepaliveInterval)
+	}
+}
 
 // AwaitAccept waits until the reader's program has accepted the stream, or until the link fails.
 func (l *Link) AwaitAccept(ctx context.Context) error {
@@ -95,7 +157,7 @@ func (l *Link) AwaitAccept(ctx context.Context) error {
 // has just been accepted. The caller holds l.mu, and has not set l.responded for this ack yet.
 func (l *Link) handleStreamAck(code string, now time.Time) (accepted bool) {
 	if !l.responded {
-		l.inflight.SetRTT(now.Sub(l.stream.openedAt))
+		l.stream.share.observeRTT(now.Sub(l.stream.openedAt))
 	}
 	if l.stream.accepted || code == wire.CodeNotAccepted {
 		return false

@@ -2,7 +2,7 @@ package window
 
 import "time"
 
-// An InflightLimit is a link's congestion control: it limits the bytes in flight according to the measured
+// An InflightLimit is congestion control: it limits the bytes in flight on one path according to the measured
 // delivery rate. The receiver's grant protects only the receiver's memory. On a slow network, a full grant
 // would sit in a queue, and delay the lease renewals behind it.
 //
@@ -51,9 +51,12 @@ func (f *InflightLimit) Sent(size uint64, now func() time.Time) {
 	}
 }
 
-// SetRTT sets the first estimate of the round trip, for a link whose first probe is sent long before its first
-// message.
-func (f *InflightLimit) SetRTT(rtt time.Duration) { f.hasRTT, f.minRTT = true, rtt }
+// ObserveRTT records a round trip that was measured apart from the samples, by a probe long before the first message.
+func (f *InflightLimit) ObserveRTT(rtt time.Duration) {
+	if !f.hasRTT || rtt < f.minRTT {
+		f.hasRTT, f.minRTT = true, rtt
+	}
+}
 
 // DiscardSample must be called on a retransmission, because the sample then says nothing about the rate.
 func (f *InflightLimit) DiscardSample() { f.sampleBytes = 0 }
