@@ -34,6 +34,7 @@ const (
 	Lost     EventKind = "lost"     // the bucket was lost and recreated
 	Missing  EventKind = "missing"  // the recorder missed some records
 	Began    EventKind = "began"    // recording began in a fabric that already existed
+	Revoked  EventKind = "revoke"   // PID has asked the holders of the lock Name to release it
 )
 
 // An Event is something that happened in a fabric.

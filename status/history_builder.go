@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/placement"
@@ -83,6 +84,8 @@ func (b *historyBuilder) apply(p kv.Past) {
 		b.applyClaim(election, p)
 	case strings.HasPrefix(p.Key, strings.TrimSuffix(lease.PIDs, "*")):
 		b.applyPIDRecord(p)
+	case p.Key == bucketkey.Action:
+		events = actionEvents(p)
 	default:
 		b.applyLapse(p)
 	}

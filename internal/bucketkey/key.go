@@ -102,6 +102,10 @@ func UncountedMail(pid string) string { return reserved(pid, "mail") }
 // Lapse returns the key of the record of the last period in which a PID had no lease.
 func Lapse(pid string) string { return prefixReserved + token.WritePID(pid) + suffixLapse }
 
+// Action is the key of the last thing that an operator has done. It has the form of a [Lapse] key, because the
+// recorders of existing fabrics copy no other key that every candidate may write.
+const Action = prefixReserved + Everybody + suffixLapse
+
 // ConsumerReport returns the key of what a member of a consumer group reports about its work.
 func ConsumerReport(pid, group string) string { return reserved(pid, "consume."+group) }
 

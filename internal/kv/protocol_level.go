@@ -13,7 +13,7 @@ import (
 )
 
 // levelPollInterval is how often a process that may not raise the fabric's level reads whether another one has.
-const levelPollInterval = 200 * time.Millisecond
+const levelPollInterval = 225 * time.Millisecond
 
 // buildLevel is the highest protocol level that this process supports.
 func (b *Bucket) buildLevel() int { return cmp.Or(b.cfg.Build, level.Build) }

@@ -1,0 +1,25 @@
+package status
+
+import (
+	"fmt"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/actionrecord"
+	"github.com/natsfabric/natsfabric/internal/kv"
+)
+
+// actionEvents returns the event for the record of an operator's action, or none if the action is unknown.
+func actionEvents(p kv.Past) []Event {
+	r, err := actionrecord.Parse(p.Entry)
+	if err != nil {
+		return nil
+	}
+	e := Event{Name: r.Name, PID: fabric.PID(r.PID)}
+	switch r.Action {
+	case actionrecord.RevokeLock:
+		e.Type, e.Text = Revoked, fmt.Sprintf("%s asked %s to release lock %q", r.PID, r.Detail, r.Name)
+	default:
+		return nil
+	}
+	return []Event{e}
+}
