@@ -22,7 +22,8 @@ const (
 // AskCancel cancels the job's current run, on whichever process it runs, and returns the run when it has stopped. The
 // context of the job's function is canceled with the cause [ErrCanceled]. If the function then returns an error, the run
 // is stored as canceled: unlike after [Election.AskResign], no other process resumes it, and the job waits for its next
-// time. If the function returns nil, the run has succeeded. Checkpoints are kept for [Election.RunNow].
+// time. Times that have passed during the run are skipped. If the function returns nil, the run has succeeded.
+// Checkpoints are kept for [Election.RunNow].
 //
 // The error wraps [ErrNotRunning] if no run is in progress, and [errors.ErrUnsupported] if it runs in a release before
 // 0.4.0. If ctx is done after the leader has received the request, the cancellation continues. The node needs

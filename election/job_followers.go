@@ -14,6 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/follower"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/wake"
 )
 
 const (
@@ -43,25 +44,27 @@ func scheduleID(s Schedule) string {
 
 // A followerWriter keeps this process's follower record of one job up to date. One goroutine at a time uses it.
 type followerWriter struct {
-	e      *Election
-	record follower.Record // Inc is that of the last successful write
+	e         *Election
+	record    follower.Record // Inc is that of the last successful write
+	announced wake.Signal     // set after each write in the background
 }
 
 // announceFollower stores that this process follows the schedule id, until stop is called. The first write comes before
 // the return, so that other followers already see this one when it makes its schedule the job's. If a write fails, the
-// job runs all the same, and the write is retried in the background.
-func (e *Election) announceFollower(ctx context.Context, id string) (stop func()) {
+// job runs all the same, and the write is retried in the background. announced receives a value after each later write, such
+// as the one that follows an outage.
+func (e *Election) announceFollower(ctx context.Context, id string) (announced <-chan struct{}, stop func()) {
 	if !e.host.Session.Candidate() {
-		return func() {}
+		return nil, func() {}
 	}
 	pid := e.host.Session.PID()
-	w := &followerWriter{e, follower.Record{Key: follower.Key(pid, e.cfg.Name), PID: pid, Job: e.cfg.Name, Schedule: id}}
+	w := &followerWriter{e, follower.Record{Key: follower.Key(pid, e.cfg.Name), PID: pid, Job: e.cfg.Name, Schedule: id}, wake.NewSignal()}
 	w.record.Host, _ = os.Hostname() // empty if it is unknown
 	stored := w.refresh(ctx)
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { w.run(ctx, stored) })
-	return func() {
+	return w.announced, func() {
 		cancel()
 		wg.Wait()
 		if e.host.Session.Leaving().Err() == nil && e.host.Control.IsConnected() { // otherwise the lease tells that it has gone
@@ -86,6 +89,9 @@ func (w *followerWriter) run(ctx context.Context, stored bool) {
 			return
 		}
 		stored = w.refresh(ctx)
+		if stored {
+			w.announced.Set()
+		}
 	}
 }
 
@@ -156,21 +162,33 @@ func (e *Election) activeFollowers(ctx context.Context) ([]follower.Follower, er
 	return slices.DeleteFunc(all, func(f follower.Follower) bool { return !f.Active() }), err
 }
 
-// followedCheck returns scheduleState.hasFollower for a process whose schedule is own. If the followers
-// cannot be read, the function reports true: a delayed takeover does less harm than a job that runs on two
-// schedules.
-func (e *Election) followedCheck(ctx context.Context, own string) func(id string) bool {
+// followerComparison returns scheduleState.compareFollowers for a process whose schedule is own. If the followers
+// cannot be read, the process stands by: a delayed takeover does less harm than a job that runs on two schedules.
+func (e *Election) followerComparison(ctx context.Context, own string) func(inEffect string) (newest, followed bool) {
 	logged := ""
-	return func(id string) bool {
+	return func(inEffect string) (newest, followed bool) {
 		ctx, cancel := context.WithTimeout(ctx, followerTimeout)
 		defer cancel()
 		active, err := e.activeFollowers(ctx)
-		followed := err != nil || slices.ContainsFunc(active, func(f follower.Follower) bool { return f.Schedule == id })
-		if followed && logged != id {
-			logged = id
-			e.cfg.Logger.Warn("standing by, because a process that started later follows another schedule; give all hosts the same one",
-				"election", e.cfg.Name, "pid", e.node.PID(), "schedule", own, "in_effect", id)
+		if err != nil {
+			return false, true
 		}
-		return followed
+		lastStart := map[string]time.Time{} // by schedule
+		for _, f := range active {
+			lastStart[f.Schedule] = latestTime(lastStart[f.Schedule], f.Since)
+		}
+		newest = true
+		for id, since := range lastStart {
+			if since.After(lastStart[own]) || id == inEffect && since.Equal(lastStart[own]) {
+				newest = false
+			}
+		}
+		if !newest && logged != inEffect {
+			logged = inEffect
+			e.cfg.Logger.Warn("standing by, because a process that started later follows another schedule; give all hosts the same one",
+				"election", e.cfg.Name, "pid", e.node.PID(), "schedule", own, "in_effect", inEffect)
+		}
+		_, followed = lastStart[inEffect]
+		return newest, followed
 	}
 }

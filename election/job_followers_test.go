@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -58,6 +59,54 @@ func TestOneScheduleApplies(t *testing.T) {
 			for due := range dues {
 				got = append(got, due)
 			}
+			if !slices.Equal(got, tt.want) {
+				t.Errorf("the job ran for the minutes %d, want %d", got, tt.want)
+			}
+		})
+	}
+}
+
+// The host that started last is disconnected for longer than its lease, so the other host's schedule applies meanwhile.
+func TestLastStartedHostDecidesAgainAfterAnOutage(t *testing.T) {
+	natstest.Slow(t)
+	for name, tt := range map[string]struct {
+		from, to time.Duration // the outage, in seconds after midnight
+		server   bool          // the server is down, instead of the host's network
+		want     []time.Duration
+	}{
+		"between two runs":               {200, 260, false, []time.Duration{3, 8, 13}},
+		"the server is down":             {200, 260, true, []time.Duration{3, 8, 13}},
+		"at a time of the old schedule":  {200, 400, false, []time.Duration{3, 6, 8, 13}},
+		"at a time of its own schedule":  {400, 520, false, []time.Duration{3, 8, 13}},
+		"the server is down at its time": {400, 520, true, []time.Duration{3, 8, 13}},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			midnight, ctx := time.Now(), within(t, 15*time.Minute)
+			var got []time.Duration // one job runs at a time
+			follow := func(node *fabric.Node, schedule atMinute) <-chan error {
+				e := elect(t, node, election.Config{Name: "job"})
+				return natstest.Go(func() error {
+					return e.Each(ctx, schedule, func(_ context.Context, _ *election.Term, due time.Time) error {
+						got = append(got, due.Sub(midnight).Round(time.Minute)/time.Minute)
+						return nil
+					})
+				})
+			}
+			lease := func(c *fabric.Config) { c.Lease = 15 * time.Second }
+			older := follow(join(t, s, "older", lease), 1)
+			time.Sleep(30 * time.Second)
+			node, link := joinLink(t, s, "newer", lease)
+			newer := follow(node, 3)
+			begin, end := link.Cut, link.Heal
+			if tt.server {
+				begin, end = s.Stop, s.Start
+			}
+			time.Sleep(time.Until(midnight.Add(tt.from * time.Second)))
+			begin()
+			time.Sleep((tt.to - tt.from) * time.Second)
+			end()
+			<-older
+			<-newer
 			if !slices.Equal(got, tt.want) {
 				t.Errorf("the job ran for the minutes %d, want %d", got, tt.want)
 			}

@@ -15,7 +15,8 @@ import (
 // A Job is what the leaders of an election have stored about the job that they run. Its times are on the
 // server's clock.
 type Job struct {
-	// Since is when the schedule began or was last changed. It is zero if the job has no schedule.
+	// Since is the time from which the schedule counts: when it began or was last changed, or the end of a span whose
+	// times were skipped. It is zero if the job has no schedule.
 	Since time.Time `json:"since,omitzero"`
 	// Schedule identifies the schedule that is in effect: see [Schedule]. It is empty if the job has no schedule, or if
 	// a release before 0.4.0 wrote the record last.

@@ -46,9 +46,9 @@ type Schedule interface {
 // processes do not matter. If that clock is set back by more than a day, the schedule continues from there.
 //
 // Give all processes the same schedule, in the same time zone. If they differ, the schedule of the process
-// that called Each last applies from then on. The other processes stand by: they resume interrupted runs,
-// and one of their schedules takes effect when the last process with the applied schedule has gone. Package
-// status reports a disagreement that lasts. Releases before 0.4.0 do not stand by.
+// that called Each last applies. The other processes stand by, and only resume interrupted runs. While that
+// process is gone or has lost its lease, the one that started before it decides. Package status reports a
+// disagreement that lasts. Releases before 0.4.0 do not stand by.
 //
 // A process leads only when the job is due or its record must change. If this node may not lead, the error
 // wraps [fabric.ErrPassive], [fabric.ErrNotCandidate] or [fabric.ErrPermission]. After other errors, Each
@@ -63,8 +63,9 @@ func (e *Election) Each(ctx context.Context, s Schedule, f func(ctx context.Cont
 	}
 	defer stop()
 	sched := scheduleState{Schedule: s, id: scheduleID(s), justStarted: true, startedAt: time.Now()}
-	sched.hasFollower = e.followedCheck(ctx, sched.id)
-	defer e.announceFollower(ctx, sched.id)()
+	sched.compareFollowers = e.followerComparison(ctx, sched.id)
+	announced, stopAnnouncing := e.announceFollower(ctx, sched.id)
+	defer stopAnnouncing()
 	for led := false; ; { // once this node has led, a permission error is taken to be temporary
 		sched.maxLate = max(e.cfg.MaxLate, time.Since(sched.startedAt))
 		next, err := e.runIfDue(ctx, &sched, f, &led)
@@ -80,6 +81,8 @@ func (e *Election) Each(ctx context.Context, s Schedule, f func(ctx context.Cont
 		}
 		select {
 		case <-time.After(time.Until(next)):
+			sched.requestedAfter = nil
+		case <-announced: // another schedule may have taken effect while this process had no lease
 			sched.requestedAfter = nil
 		case after := <-asks:
 			sched.requestedAfter = &after
@@ -145,7 +148,7 @@ const (
 	clockCheckInterval = 10 * time.Minute
 	// notBegunCooldown is how long a process that could not start the job leaves it to others.
 	notBegunCooldown = time.Minute
-	// standbyInterval is how often a process with another schedule checks whether the one in effect still has a follower.
+	// standbyInterval is how often a process with another schedule checks whether it is now the one that started last.
 	standbyInterval = 30 * time.Second
 )
 
@@ -153,8 +156,9 @@ const (
 type scheduleState struct {
 	Schedule
 	id string // identifies the schedule; empty for BeginNext, which does not compare schedules
-	// hasFollower reports whether a running process follows the schedule with this ID. It reads the bucket.
-	hasFollower func(id string) bool
+	// compareFollowers reads the running processes that follow the job. It reports whether the one that started last has
+	// this schedule, and whether any has the schedule inEffect.
+	compareFollowers func(inEffect string) (newest, followed bool)
 
 	justStarted    bool          // the process has not compared its schedule with the stored one yet
 	maxLate        time.Duration // how long after its time a job may begin
@@ -205,9 +209,8 @@ func (e *Election) timeUntilDue(ctx context.Context, sched scheduleState) (time.
 // Wait returns how long to wait before the next call of [Term.BeginNext], if nothing was due.
 func (r Run) Wait() time.Duration { return r.wait }
 
-// selectSchedule decides whose schedule is in effect, and reports whether it is that of p. A process that has just
-// started brings its schedule into effect, because that is how a schedule is changed. Any other process does so only
-// if the schedule in effect has no follower left.
+// selectSchedule decides whose schedule is in effect, and reports whether it is sched. The running process that started
+// last decides. One that has just started knows that without reading the others' records.
 func (rec *jobRecord) selectSchedule(now time.Time, sched scheduleState) (own bool) {
 	switch {
 	case sched.id == "" || sched.id == rec.Schedule:
@@ -219,19 +222,29 @@ func (rec *jobRecord) selectSchedule(now time.Time, sched scheduleState) (own bo
 		if next, err := rec.nextDue(sched); err != nil || !next.Equal(rec.Next) {
 			rec.Since = now
 		}
-	case sched.hasFollower(rec.Schedule):
-		return false
 	default:
-		// The process may have woken up for a time of its own schedule, which has then just passed.
-		rec.Since, rec.Inherited, rec.changed = latestTime(rec.Since, now.Add(-standbyInterval)), time.Time{}, true
-		if next, err := rec.nextDue(sched); !rec.Next.IsZero() && (err != nil || rec.Next.Before(next)) {
-			rec.Inherited = rec.Next
-		} else {
-			rec.Next = next
+		newest, followed := sched.compareFollowers(rec.Schedule)
+		if !newest {
+			return false
 		}
+		rec.takeOverSchedule(now, sched, followed)
 	}
 	rec.Schedule = sched.id
 	return true
+}
+
+// takeOverSchedule changes the record from another schedule to sched. So that no run is lost, the job still runs at the
+// other schedule's next time if that comes first. The exception is a future time of a schedule that is still followed:
+// its processes only stood in for this one, and their run would be an additional one.
+func (rec *jobRecord) takeOverSchedule(now time.Time, sched scheduleState, followed bool) {
+	// The process may have woken up for a time of its own schedule, which has then just passed.
+	rec.Since, rec.Inherited, rec.changed = latestTime(rec.Since, now.Add(-standbyInterval)), time.Time{}, true
+	keepNext := !rec.Next.IsZero() && !(followed && rec.Next.After(now))
+	if next, err := rec.nextDue(sched); keepNext && (err != nil || rec.Next.Before(next)) {
+		rec.Inherited = rec.Next
+	} else {
+		rec.Next = next
+	}
 }
 
 // decideStandby is decideScheduled for a process whose schedule is not in effect. It starts only a run that
@@ -246,8 +259,8 @@ func (rec *jobRecord) decideStandby(now time.Time, sched scheduleState, lastBega
 	return Run{wait: min(now.Sub(rec.Next)+time.Second, standbyInterval)}, false
 }
 
-// decideScheduled decides whether the job is due at now, and records missed times. Only sched.hasFollower
-// does I/O.
+// decideScheduled decides whether the job is due at now, and records missed times. Only
+// sched.compareFollowers does I/O.
 func (rec *jobRecord) decideScheduled(now time.Time, sched scheduleState) (run Run, due bool, err error) {
 	if rec.Since.IsZero() {
 		rec.Since, rec.changed = now, true
@@ -275,6 +288,9 @@ func (rec *jobRecord) decideScheduled(now time.Time, sched scheduleState) (run R
 		return run, due, nil
 	}
 	next, err := rec.nextDue(sched)
+	if last := rec.lastRun(); err == nil && last != nil && last.Canceled && !next.After(last.Ended) {
+		next, err = rec.skipTimesUntil(last.Ended, sched)
+	}
 	if sched.justStarted && err == nil && !next.Equal(rec.Next) {
 		if rec.Next.After(lastBegan) { // the schedule was changed; a run of RunNow can leave an older Next behind
 			rec.Since = now
@@ -304,6 +320,14 @@ func (rec *jobRecord) decideScheduled(now time.Time, sched scheduleState) (run R
 	}
 	rec.Next = sched.Next(now.UTC())
 	return Run{Began: now, Due: next, Attempt: 1}, true, nil
+}
+
+// skipTimesUntil leaves out all times of the schedule up to end, and returns the next one. It moves Since, so that
+// processes of earlier releases leave them out too.
+func (rec *jobRecord) skipTimesUntil(end time.Time, s Schedule) (next time.Time, err error) {
+	rec.Since, rec.Inherited, rec.changed = end, time.Time{}, true
+	rec.Next, err = rec.nextDue(s)
+	return rec.Next, err
 }
 
 // coversUntil returns the time up to which r counts for all times of the schedule. That is when its first attempt began: a
