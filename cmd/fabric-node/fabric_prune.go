@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -12,6 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
+	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
@@ -25,8 +28,11 @@ func newFabricPrune(a *cli.App) *cobra.Command {
 		Use:   "prune --older-than DURATION",
 		Short: "Delete the jobs, elections and groups that have not been used for a while",
 		Long: `Delete the jobs, elections and groups that nobody has used for --older-than, such as those
-whose names contain a release number. Everything that they have stored is deleted too, so
-a job that has run can run again. A job is kept while a host follows its schedule. Fencing tokens still rise if a name is used again.
+whose names contain a release number. Everything that they have stored is deleted too.
+Fencing tokens still rise if a name is used again.
+
+A job is kept while a host follows its schedule, and until the period of its last run is over.
+Consumer groups are always kept, because they would lose their progress: use consumer delete.
 
 If the last leader of an election crashed, the first prune only ends its term, and the
 election counts as used at that time. To delete one object by name, use its delete
@@ -50,6 +56,8 @@ command, such as job delete.`,
 type prunedNames struct {
 	Elections []string `json:"elections"`
 	Groups    []string `json:"groups"`
+
+	keptConsumers []string // the consumer groups that are old enough
 }
 
 type pruneObject struct {
@@ -75,11 +83,14 @@ func prune(ctx context.Context, a *cli.App, olderThan time.Duration, confirm cli
 		}
 	}
 	pruned, err := pruneUnused(ctx, a, olderThan, confirm.DryRun)
+	for _, name := range pruned.keptConsumers {
+		a.Note("kept the consumer group %s; to delete it with its progress: %s", name, a.Command("consumer delete %s", name))
+	}
 	if !a.Table() {
-		pruned = prunedNames{append([]string{}, pruned.Elections...), append([]string{}, pruned.Groups...)} // [] and not null
+		pruned = prunedNames{Elections: append([]string{}, pruned.Elections...), Groups: append([]string{}, pruned.Groups...)} // [] and not null
 		return errors.Join(err, a.Object(pruneObject{confirm.DryRun, pruned}))
 	}
-	if err == nil && len(pruned.Elections)+len(pruned.Groups) == 0 {
+	if err == nil && len(pruned.Elections)+len(pruned.Groups)+len(pruned.keptConsumers) == 0 {
 		a.Note("nothing has been unused for that long")
 	}
 	_, writeErr := fmt.Fprint(a.Stdout, pruned.text(confirm.DryRun))
@@ -108,15 +119,36 @@ func pruneUnused(ctx context.Context, a *cli.App, olderThan time.Duration, dryRu
 		return electionInUse(ctx, node, name)
 	})
 	if err == nil {
-		pruned.Groups, err = session.ForgetExcept(ctx, lease.Groups, olderThan, dryRun, func(_ context.Context, _ string, claim lease.ClaimRecord) (bool, error) {
-			return claim.Deleted, nil
-		})
+		pruned.Groups, pruned.keptConsumers, err = pruneGroups(ctx, node, olderThan, dryRun)
 	}
 	return pruned, a.OrDoctor(err)
 }
 
-// electionInUse reports whether an election has a leader, or is a job whose schedule a process follows. The claim of
-// such a job is idle between its runs.
+// pruneGroups deletes the balance groups that nobody has used for olderThan. Like group delete, it keeps consumer groups.
+func pruneGroups(ctx context.Context, node *fabric.Node, olderThan time.Duration, dryRun bool) (deleted, keptConsumers []string, err error) {
+	// The list is read after ForgetExcept has found the old claims. A group that became a consumer group later has a new
+	// term, and is kept for that reason.
+	consumers := sync.OnceValues(func() ([]consume.GroupInfo, error) { return consume.ListGroups(ctx, node) })
+	var mu sync.Mutex // guards keptConsumers
+	deleted, err = inside.Host(node).Session.ForgetExcept(ctx, lease.Groups, olderThan, dryRun, func(_ context.Context, name string, claim lease.ClaimRecord) (bool, error) {
+		if claim.Deleted {
+			return true, nil
+		}
+		groups, err := consumers()
+		i := slices.IndexFunc(groups, func(g consume.GroupInfo) bool { return g.Name == name })
+		if i >= 0 && len(groups[i].Members) == 0 {
+			mu.Lock()
+			defer mu.Unlock()
+			keptConsumers = append(keptConsumers, name)
+		}
+		return i >= 0, err
+	})
+	slices.Sort(keptConsumers)
+	return deleted, keptConsumers, err
+}
+
+// electionInUse reports whether an election has a leader, or is a job that is in use although its claim is idle: a process
+// follows its schedule, or its record keeps a crontab from running it again in the same period.
 func electionInUse(ctx context.Context, node *fabric.Node, name string) (bool, error) {
 	e, err := election.New(node, election.Config{Name: name})
 	if err != nil {
@@ -126,7 +158,18 @@ func electionInUse(ctx context.Context, node *fabric.Node, name string) (bool, e
 	if _, inUse := errors.AsType[*election.InUseError](err); inUse || errors.Is(err, election.ErrNoElection) {
 		return true, nil
 	}
-	return false, err
+	if err != nil {
+		return false, err
+	}
+	job, err := e.Job(ctx)
+	if errors.Is(err, election.ErrForeign) {
+		return true, nil
+	}
+	if err != nil || len(job.Runs) == 0 || !job.Since.IsZero() {
+		return false, err
+	}
+	now, err := inside.Host(node).Session.Bucket().Clock(ctx)
+	return now.Sub(job.Runs[len(job.Runs)-1].Began) < job.Period, err
 }
 
 // text returns a line for each name.
