@@ -35,19 +35,28 @@ func (rec *jobRecord) decidePeriodic(now, called time.Time, period time.Duration
 		run = Run{Began: now, Due: called.UTC(), Attempt: 1}
 		rec.recordPause(run.Due)
 	case !last.Ended.IsZero():
-		return *last, false, nil
+		return rec.periodRun(), false, nil
 	case last.outOfAttempts():
 		return *last, false, last.givenUpError()
 	case !rec.Resumable(): // a trial, which does not count
-		if regular := rec.lastRegularRun(); !regular.Began.IsZero() {
-			return regular, false, nil
-		}
-		return *last, false, nil
+		return rec.periodRun(), false, nil
 	default:
 		run = last.resumeAt(now)
 	}
 	rec.Period, rec.Schedule, rec.Since, rec.Next = period, "", time.Time{}, time.Time{}
 	return run, true, nil
+}
+
+// periodRun returns the latest attempt of the last regular run, which may be a manual run that has continued it. Other
+// manual runs do not count, unless the record has no regular run.
+func (rec *jobRecord) periodRun() Run {
+	first := rec.lastRegularRun().First()
+	for _, r := range slices.Backward(rec.Runs) {
+		if r.First().Equal(first) {
+			return r
+		}
+	}
+	return *rec.lastRun()
 }
 
 // periodEnd returns the earliest time at which a call starts a new run. A nightly job must not skip a night

@@ -47,6 +47,9 @@ type Run struct {
 	Manual bool `json:"manual,omitempty"`
 	// Canceled is set if [Election.AskCancel] ended the run. Failure then says so too.
 	Canceled bool `json:"canceled,omitempty"`
+	// LeftoversKilled is set if the job's command exited, but processes that it had started had to be killed, so that its
+	// work may be incomplete. See [Term.MarkLeftoversKilled].
+	LeftoversKilled bool `json:"leftovers_killed,omitempty"`
 
 	wait time.Duration // until the next time of the schedule, if nothing is due
 }
@@ -141,6 +144,14 @@ func (t *Term) Run() Run {
 	return t.run
 }
 
+// MarkLeftoversKilled sets [Run].LeftoversKilled in the result of the term's run, which package status reports as a
+// warning. It is low-level, for programs that run a command as a job. It does no I/O.
+func (t *Term) MarkLeftoversKilled() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.run.LeftoversKilled = true
+}
+
 // jobLeasePolicy returns the lease policy for a job. delay, which may be nil, is called whenever the claim is
 // free.
 func (e *Election) jobLeasePolicy(delay func() time.Duration) lease.Policy {
@@ -177,7 +188,8 @@ type runRequest struct {
 	oneOff          bool      // a manual run, whose process is not recorded as one of the job's callers
 }
 
-// beginRun stores the run that req finds due, together with any other change to the job record.
+// beginRun asks req.decide whether a run is due, and if so stores its start. It also stores any other change to the job
+// record, even if nothing is due.
 func (t *Term) beginRun(ctx context.Context, req runRequest) (run Run, due bool, err error) {
 	rec, now, err := t.readJobRecord(ctx)
 	if err != nil {
@@ -287,7 +299,7 @@ func (t *Term) updateRun(ctx context.Context, run Run, change func(rec *jobRecor
 		return run, err
 	}
 	if own := t.Run(); own.isSameRun(run) {
-		run.Attempt = own.Attempt // a step may have been finished since
+		run.Attempt, run.LeftoversKilled = own.Attempt, own.LeftoversKilled // both may have changed since the run began
 	}
 	change(&rec, &run, now)
 	rec.Runs = append(slices.DeleteFunc(rec.Runs, run.isSameRun), run)

@@ -172,3 +172,31 @@ func TestDueDuringAnOutage(t *testing.T) {
 		}
 	})
 }
+
+// Once returns the run of the period. A manual run replaces it only by continuing it.
+func TestOnceReturnsTheRunOfThePeriodAfterManualRuns(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		e := jobOf(t, s, "a", election.Config{})
+		ends := func(result error) func(context.Context, *election.Term) error {
+			return func(context.Context, *election.Term) error { time.Sleep(time.Second); return result }
+		}
+		_, _ = e.Once(t.Context(), time.Hour, ends(errors.New("the disk is full")))
+		repair := natstest.Must(e.RunNow(t.Context(), ends(nil)))(t)
+		_, _ = e.RunNow(t.Context(), ends(errors.New("a trial fails")))
+		if run, err := e.Once(t.Context(), time.Hour, nil); err != nil || !run.Began.Equal(repair.Began) {
+			t.Errorf("Once = %+v, %v, want the manual run that succeeded", run, err)
+		}
+	})
+}
+
+func TestKilledLeftoversAreStoredWithTheirRunOnly(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		e := jobOf(t, s, "a", election.Config{})
+		natstest.Must(e.RunNow(t.Context(), func(_ context.Context, term *election.Term) error { term.MarkLeftoversKilled(); return nil }))(t)
+		time.Sleep(time.Second)
+		natstest.Must(e.RunNow(t.Context(), sleepingJob(0, new(int))))(t)
+		if runs, err := e.Runs(t.Context()); err != nil || len(runs) != 2 || !runs[0].LeftoversKilled || runs[0].Result() != "ok" || runs[1].LeftoversKilled {
+			t.Errorf("Runs = %+v, %v, want killed leftovers in the first of two successful runs", runs, err)
+		}
+	})
+}

@@ -45,6 +45,8 @@ type Job struct {
 	MedianTook time.Duration `json:"median_took,omitempty"`
 	// Slow is set if the job has been running for three times MedianTook, and at least five minutes longer than that.
 	Slow bool `json:"slow,omitempty"`
+	// LeftoversKilled is set if the command of the last run exited, but processes that it had started had to be killed.
+	LeftoversKilled bool `json:"leftovers_killed,omitempty"`
 	// Rivals are the commands of other jobs that have the same name by mistake, and are skipped.
 	Rivals []string `json:"rivals,omitempty"`
 
@@ -87,6 +89,8 @@ func (j *Job) Outcome() string {
 	switch {
 	case j.Result == JobFailed:
 		return "failed: " + j.Failure
+	case j.Result == Succeeded && j.LeftoversKilled:
+		return "ok, but leftovers killed"
 	case j.Result == Interrupted && j.Failure != "":
 		return "not started: " + strings.TrimPrefix(j.Failure, election.ErrNotBegun.Error()+": ")
 	}
@@ -171,7 +175,7 @@ func jobOf(name string, stored *election.Job, leader fabric.PID, now time.Time) 
 		Name: name, Result: Result(last.Result()), Failure: last.Failure, Command: last.Command,
 		PID: last.PID, Host: last.Host, By: cmp.Or(last.By, last.Host), Began: last.Began, Ended: newest(last.Ended, last.Interrupted),
 		Attempt: last.Attempt, Due: last.Due, Next: stored.Next, Success: stored.Success, Rivals: stored.Rivals,
-		resumable: stored.Resumable(),
+		LeftoversKilled: last.LeftoversKilled, resumable: stored.Resumable(),
 	}
 	if j.Ended.IsZero() && j.Failure == "" && leader == last.PID {
 		j.Result = Running

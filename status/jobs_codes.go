@@ -10,6 +10,7 @@ const (
 	CodeJobOverdue          Code = "job_overdue"           // the job should have started again by now
 	CodeJobOverrunning      Code = "job_overrunning"       // a run is still in progress when the next one is due
 	CodeJobSlow             Code = "job_slow"              // a run takes much longer than usual: see [Job].Slow
+	CodeJobLeftoversKilled  Code = "job_leftovers_killed"  // processes that the last run's command left behind were killed
 	CodeJobNameClash        Code = "job_name_clash"        // two different jobs use one name
 	CodeJobNoHost           Code = "job_no_host"           // no process follows the job's schedule
 	CodeJobScheduleConflict Code = "job_schedule_conflict" // the job's hosts have different schedules or time zones

@@ -20,6 +20,10 @@ func (f *Fabric) checkJobs() {
 		f.checkLastRun(j)
 		f.checkJobHosts(j)
 		f.checkJobTiming(j)
+		if j.LeftoversKilled {
+			f.addJobProblem(CodeJobLeftoversKilled, j, "let the command wait for its background processes, or give them more time with --grace",
+				"%s left processes behind%s, which were killed, so its work may be incomplete", j.Name, onHost(j.By))
+		}
 		if len(j.Rivals) > 0 {
 			f.addJobProblem(CodeJobNameClash, j, "give each job its own name", "two different jobs are named %s, so one of them is skipped", j.Name)
 		}

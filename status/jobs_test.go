@@ -81,6 +81,10 @@ func TestJobs(t *testing.T) {
 			"two teams", election.Job{Runs: ended, Rivals: []string{"other"}}, "", at(2, 9), Succeeded,
 			"two different jobs are named x, so one of them is skipped",
 		},
+		{
+			"its upload was killed", election.Job{Runs: run(func(r *election.Run) { r.Ended, r.LeftoversKilled = at(2, 4), true })}, "", at(2, 9),
+			Succeeded, "x left processes behind on ams, which were killed, so its work may be incomplete",
+		},
 		{"a crontab without hosts", election.Job{Period: 12 * time.Hour, Runs: ended}, "", at(3, 16), Succeeded, "x is overdue: it last started 1d ago"},
 		{"a crontab", election.Job{Period: 12 * time.Hour, Runs: ended}, "", at(3, 4), Succeeded, ""},
 	} {

@@ -119,3 +119,27 @@ func TestElectionVerbs(t *testing.T) {
 	shop(exit.OK, "election delete billing --yes")
 	shop(exit.NotFound, "election show billing")
 }
+
+// A Kubernetes Job or a service manager repeats an invocation that has failed.
+func TestOnceAfterAFailedRun(t *testing.T) {
+	t.Parallel()
+	s := natstest.Start(t)
+	shop := inShop(t, s.URL())
+	startInShop(t, s.URL(), "lead -q report --label report --once 1h --require-success", "exit 3").exits(3)
+	for _, flags := range []string{"", " --wait 1m"} { // with --wait, it joins before it finds the run
+		shop(exit.OK, "lead -q report --label report --once 1h"+flags+" -- true").stderr("failed after", "exit code 3")
+		shop(exit.Failed, "lead -q report --label report --once 1h --require-success"+flags+" -- true").stderr("exit code 3", "fabric-node job run report")
+	}
+	startInShop(t, s.URL(), "job run report --label report", "true").exits(exit.OK)
+	shop(exit.OK, "lead -q report --label report --once 1h --require-success -- false").nowhere("report")
+	shop(exit.Usage, "lead report --require-success -- true").stderr("needs --once")
+}
+
+func TestJobWarnsOfKilledLeftovers(t *testing.T) {
+	t.Parallel()
+	s := natstest.Start(t)
+	shop := inShop(t, s.URL())
+	startInShop(t, s.URL(), "lead backup --once 1h --grace 100ms", "sleep 100 &").exits(exit.OK)
+	shop(exit.OK, "job show backup").stdout("ok, but processes that it left behind were killed").stderr("--grace")
+	shop(exit.OK, "status -o ndjson").stdout(`"code":"job_leftovers_killed"`)
+}

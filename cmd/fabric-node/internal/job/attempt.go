@@ -159,6 +159,9 @@ func (s *supervisor) supervise(ctx context.Context, p permit, release func(), mo
 	result := process.Run(p.Context(), s.app, process.Spec{
 		Argv: s.argv, Env: append(env, more...), Stdin: stdin, Grace: s.grace, Shutdown: ctx, OnLoss: s.onLoss, Release: release,
 	})
+	if term, ok := p.(*election.Term); ok && s.isJob && result.LeftoversStopped && result.Code == exit.OK {
+		term.MarkLeftoversKilled()
+	}
 	switch {
 	case result.Outcome == process.NotStarted:
 		return startError{result.Cause}

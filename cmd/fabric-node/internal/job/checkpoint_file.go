@@ -35,7 +35,7 @@ func openCheckpointFile(term *election.Term, log *slog.Logger) (path string, sto
 		return "", nil, fmt.Errorf("read the job's checkpoint: %w", err)
 	}
 	if path, err = writeTemp(note); err != nil && note == nil { // most jobs never use the file
-		log.Debug("cannot create the checkpoint file: set TMPDIR", "err", err)
+		log.Warn("the job cannot save checkpoints, because it has no writable temporary directory; set TMPDIR", "err", err)
 		return os.DevNull, func() {}, nil
 	} else if err != nil {
 		return "", nil, fmt.Errorf("write the job's checkpoint: %w; set TMPDIR", err)

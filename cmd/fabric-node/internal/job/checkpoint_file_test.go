@@ -2,7 +2,10 @@ package job
 
 import (
 	"context"
+	"log/slog"
 	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -36,5 +39,24 @@ func TestEmptiedCheckpoint(t *testing.T) {
 			return nil
 		})
 		natstest.Check(t, err)
+	})
+}
+
+func TestJobWithoutWritableDirectoryRunsWithAWarning(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		missing := filepath.Join(t.TempDir(), "missing")
+		t.Setenv("TMPDIR", missing)
+		t.Setenv("TMP", missing) // for Windows
+		var log strings.Builder
+		_, err := electionsOf(t, s, "a", "x")[0].Once(t.Context(), time.Hour, func(_ context.Context, term *election.Term) error {
+			_, stop, err := openCheckpointFile(term, slog.New(slog.NewTextHandler(&log, nil)))
+			if err == nil {
+				stop()
+			}
+			return err
+		})
+		if err != nil || !strings.Contains(log.String(), "level=WARN") || !strings.Contains(log.String(), "TMPDIR") {
+			t.Errorf("Once = %v, and the log is %q, want a warning that names TMPDIR", err, &log)
+		}
 	})
 }

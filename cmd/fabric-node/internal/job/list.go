@@ -178,6 +178,9 @@ func runsTable(o runsObject) *screen.Table {
 		case result == "crashed":
 			result += ": its process was killed or lost its lease"
 		}
+		if r.LeftoversKilled {
+			result += ", but processes that it left behind were killed"
+		}
 		if r.Manual {
 			result += " (manual)"
 		}

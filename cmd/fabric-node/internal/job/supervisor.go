@@ -45,6 +45,8 @@ type flags struct {
 	priority  int
 	preempt   bool
 	embedded  server.Flags
+
+	requireSuccess bool
 }
 
 // A supervisor runs the user's command for one invocation of lead, cron or lock.
@@ -92,6 +94,8 @@ func (s *supervisor) checkFlags(fs *pflag.FlagSet) error {
 		return exit.Usagef("--wait %v: it cannot be negative", s.wait)
 	case s.period < 0:
 		return exit.Usagef("--once %v: it cannot be negative", s.period)
+	case s.requireSuccess && s.period == 0:
+		return exit.Usagef("--require-success needs --once; without it, the exit code is always that of COMMAND")
 	case fs.Changed("max-late") && s.maxLate <= 0:
 		return exit.Usagef("--max-late %v: it must be positive", s.maxLate)
 	case fs.Changed("at-most") && (s.atMost < 1 || s.atMost > seat.Max):
@@ -183,8 +187,8 @@ func (s *supervisor) runAsMember(ctx context.Context, ep cli.Endpoint, out *even
 	if s.period > 0 {
 		s.saveCommand()
 		s.app.Note("waiting to lead %s", s.name)
-		if s.doneElsewhere(ctx, ep) {
-			return nil
+		if run, done := s.findEarlierRun(ctx, ep); done {
+			return s.reportEarlierRun(run)
 		}
 	}
 	cfg := s.app.Config(ep, false)
