@@ -2,6 +2,7 @@ package status
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"maps"
@@ -42,7 +43,8 @@ const (
 // Watch yields at least every 5 s in a small fabric and every 30 s in one of 1000 members. Only the first
 // snapshot waits for the members' vitals; later ones use the latest replies.
 //
-// If NATS is unreachable or the bucket cannot be read, Watch yields one error and keeps retrying. The next
+// If NATS is unreachable or the bucket cannot be read, Watch yields one error and keeps retrying. It yields
+// another if the reason turns out to be [ErrNoQuorum], which the servers take some seconds to notice. The next
 // snapshot signals recovery. The iteration ends when the caller leaves the loop, or with an error when ctx
 // is canceled or the connection is closed permanently.
 func Watch(ctx context.Context, cfg Config) iter.Seq2[*Fabric, error] {
@@ -88,7 +90,8 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	var last *Fabric // the last snapshot that was yielded; nil if the next one must be yielded in any case
-	away, asked := false, time.Now()
+	var away error   // the last error that was yielded; nil if a snapshot has followed it
+	asked := time.Now()
 	var paid time.Time // the token bucket: when the next snapshot would be due at the average rate
 	for {
 		viewsRead, electionsRead := applyChanges(views, w.views), applyChanges(elections, w.elections)
@@ -96,13 +99,13 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 			f, err := w.readSnapshot(ctx)
 			switch {
 			case ctx.Err() != nil:
-			case err != nil && !away:
-				away, last = true, nil
+			case err != nil && (away == nil || errors.Is(err, ErrNoQuorum) && !errors.Is(away, ErrNoQuorum)):
+				away, last = err, nil
 				if !yield(nil, err) {
 					return nil
 				}
 			case err == nil && !f.equalExceptTime(last):
-				away, last = false, f
+				away, last = nil, f
 				if due := time.Now().Add(-snapshotBurst * snapshotInterval); paid.Before(due) {
 					paid = due
 				}

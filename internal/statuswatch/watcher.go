@@ -2,6 +2,7 @@ package statuswatch
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -221,11 +222,15 @@ func (w *Watcher) publishSnapshot(f *status.Fabric, detail Detail) {
 func (w *Watcher) publishOutage(err error) {
 	w.cfg.Logger.Debug("cannot read the fabric", "err", err)
 	w.current.Update(func(s Snapshot) (Snapshot, bool) {
+		since := time.Now()
 		if s.Outage != nil {
-			return s, false
+			if !errors.Is(err, status.ErrNoQuorum) {
+				return s, false
+			}
+			since = s.Outage.Since // the same outage, whose reason is now known
 		}
 		s.Number++
-		s.Previous, s.Outage = nil, &Outage{time.Now(), err}
+		s.Previous, s.Outage = nil, &Outage{since, err}
 		return s, true
 	})
 }

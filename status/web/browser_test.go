@@ -170,11 +170,11 @@ func (b *browser) setViewport(width, height int, scheme string) {
 	b.call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": scheme}}}, nil)
 }
 
-// save writes a picture of the window to a file.
+// save writes a picture of the whole page to a file.
 func (b *browser) save(path string) {
 	b.t.Helper()
 	var picture struct{ Data string }
-	b.call("Page.captureScreenshot", map[string]any{"format": "png"}, &picture)
+	b.call("Page.captureScreenshot", map[string]any{"format": "png", "captureBeyondViewport": true}, &picture)
 	data := natstest.Must(base64.StdEncoding.DecodeString(picture.Data))(b.t)
 	natstest.Check(b.t, os.WriteFile(path, data, 0o600))
 }

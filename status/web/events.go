@@ -110,7 +110,7 @@ func (v *viewer) sendSnapshot(s statuswatch.Snapshot) error {
 	if s.Outage == nil {
 		return nil
 	}
-	return v.send("away", marshal(outageEvent{s.Outage.Since.UTC(), outageReason(s.Outage.Err), v.page.pid()}))
+	return v.send("away", marshal(outageEvent{s.Outage.Since.UTC(), outageReason(s.Outage.Err), v.page.pid(), errors.Is(s.Outage.Err, status.ErrNoQuorum)}))
 }
 
 // An outageEvent tells viewers since when the fabric cannot be read, and why.
@@ -118,6 +118,8 @@ type outageEvent struct {
 	Since  time.Time  `json:"since"`
 	Reason string     `json:"reason"`
 	PID    fabric.PID `json:"pid,omitempty"` // of the process that serves the page
+	// NoQuorum is set if the servers say that they have no leader.
+	NoQuorum bool `json:"no_quorum,omitempty"`
 }
 
 // pid returns the PID of the process that serves the page, if it has a node.

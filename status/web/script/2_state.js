@@ -7,7 +7,7 @@ const maxListed = 40
 
 const state = {
   current: null, // the latest Fabric
-  outage: null, // { since, reason, pid } while the dashboard's server cannot reach NATS
+  outage: null, // { since, reason, pid, no_quorum } while the dashboard's server cannot reach NATS
   disconnectedAt: null, // when the browser lost its connection to that server
   clockOffset: 0, // the server's clock minus the browser's
   history: { from: 0, recorded: true, events: [] },
@@ -18,8 +18,7 @@ const state = {
   timelineEnd: 0, // the end of the timeline, which is frozen while a past moment is shown
 
   selected: null, // the PID of the highlighted member
-  allMembers: false, // the user has expanded the list of members
-  allElections: false, // the user has expanded the list of elections
+  expanded: new Set(), // the lists that the user has expanded; see shortList
   colors: new Map(), // from PID to palette index; see assignColors
 }
 

@@ -41,8 +41,9 @@ function problemDetails(p) {
   return details
 }
 
-// outageTexts says which process cannot reach NATS, and what follows if the members cannot reach it either.
+// outageTexts names a lost quorum. Otherwise it says which process cannot reach NATS, and what follows if the members cannot reach it either.
 function outageTexts(f) {
+  if (state.outage.no_quorum) return ['NATS has had no quorum', 'No member can renew its lease. Start the servers that are down, because JetStream needs a majority.']
   const who = f?.members.some(m => m.pid === state.outage.pid) ? state.outage.pid : 'The dashboard’s server'
   const expiry = Date.parse(state.outage.since) + (f?.coordinator.lease_ms ?? 5000)
   const verb = serverNow() < expiry ? 'expire' : 'expired'

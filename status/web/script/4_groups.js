@@ -1,6 +1,6 @@
 // Leaders, slots, and the assignment of each balance group.
 
-const maxListedLeaders = 12
+const maxListedLeaders = 12, maxListedGroups = 6
 
 // A grid has at most maxCells cells. In a larger group, one cell stands for several indices.
 const maxCells = 256
@@ -101,12 +101,21 @@ function slotsItem(limit) {
 }
 
 function renderLeadersAndGroups(f) {
-  const urgency = e => e.lost || e.foreign ? 2 : e.pid ? 1 : 0
-  const elections = serviceElections(f).toSorted((a, b) => urgency(b) - urgency(a)).slice(0, state.allElections ? Infinity : maxListedLeaders)
-  const leaders = [...elections.map(leaderItem), ...(f.limits ?? []).map(slotsItem)]
-  $('work').hidden = !leaders.length && !f.groups.length
-  $('work').classList.toggle('alone', !leaders.length || !f.groups.length)
+  const troubled = namesWithProblems(f), listItem = button => el('li', 'wide-item', button)
+  const elections = shortList(serviceElections(f), {
+    noun: 'elections', limit: maxListedLeaders, textsOf: e => [e.name, e.pid, e.lost],
+    priority: e => e.lost || e.foreign || troubled.has(e.name) ? 2 : e.pid ? 1 : 0,
+  })
+  const limits = shortList(f.limits ?? [], {
+    noun: 'limits', limit: maxListedLeaders, textsOf: l => [l.name, ...l.seats.map(s => s.pid)], priority: l => l.waiting?.length ?? 0,
+  })
+  const groups = shortList(f.groups, {
+    noun: 'groups', limit: maxListedGroups, textsOf: g => [g.name, ...g.members.map(m => m.pid)], priority: g => troubled.has(g.name),
+  })
+  const leaders = [...listElements(elections, leaderItem, listItem), ...listElements(limits, slotsItem, listItem)]
+  $('work').hidden = !leaders.length && !groups.shown.length
+  $('work').classList.toggle('alone', !leaders.length || !groups.shown.length)
   $('leaders').parentNode.hidden = !leaders.length
   patchChildren($('leaders'), leaders)
-  patchChildren($('groups'), f.groups.map(g => keyed(g.partitions ? partitionGroup(g) : indexGroup(g), g.name)))
+  patchChildren($('groups'), listElements(groups, g => keyed(g.partitions ? partitionGroup(g) : indexGroup(g), g.name), button => el('p', '', button)))
 }

@@ -1,12 +1,16 @@
 // The tables of jobs, consumer groups, locks and members.
 
-const maxListedStuckKeys = 5, maxListedLocks = 8, maxListedDepartures = 8
+const maxListedJobs = 12, maxListedConsumers = 12, maxListedStuckKeys = 5, maxListedLocks = 8, maxListedDepartures = 8
+const maxNamesInCell = 4
 
 // renderTable fills a table, and hides its section if there are no rows.
 function renderTable(id, rows) {
   $(id).closest('section').hidden = !rows.length
   patchChildren($(id), rows)
 }
+
+// tableRows renders a short list as the rows of a table.
+const tableRows = (list, render) => listElements(list, render, button => el('tr', '', withProps(td('', button), { colSpan: 9 })))
 
 // noteRow returns a row that spans the table, for details of the row above it.
 const noteRow = (key, ...children) => keyed(el('tr', 'below', withProps(td('meta', ...children), { colSpan: 8 })), key)
@@ -15,7 +19,11 @@ const resultTexts = { 'ok': 'succeeded', 'given up': 'abandoned' }
 
 function jobRows(f) {
   const failed = j => ['failed', 'given up', 'missed'].includes(j.result)
-  const hasProblem = j => failed(j) || j.overdue === true || f.problems.some(p => p.election === j.name)
+  const troubled = namesWithProblems(f)
+  const jobs = shortList(f.jobs, {
+    noun: 'jobs', limit: maxListedJobs, textsOf: j => [j.name, resultTexts[j.result] ?? j.result, j.by, ...(j.hosts ?? []).map(h => h.pid)],
+    priority: j => failed(j) || j.overdue || troubled.has(j.name) ? 2 : j.result === 'running' ? 1 : 0,
+  })
   const ago = t => formatAge(t) + ' ago'
   const next = j => {
     if (j.overdue) return 'overdue'
@@ -24,7 +32,7 @@ function jobRows(f) {
     const wait = Date.parse(j.next) - serverNow()
     return wait > 0 ? 'in ' + formatDuration(wait) : 'due'
   }
-  return f.jobs.toSorted((a, b) => hasProblem(b) - hasProblem(a)).map(j => keyed(el('tr', '',
+  return tableRows(jobs, j => keyed(el('tr', '',
     td('', j.name),
     td(failed(j) ? 'nobody' : j.slow ? 'full' : '', resultTexts[j.result] ?? j.result, j.failure ? ': ' : '', isolated(j.failure)),
     td('wide tight', j.by),
@@ -42,8 +50,16 @@ function backlogText(s) {
   return (s.behind_at_most ? '≤\u202f' : '') + formatNumber(s.behind)
 }
 
-// consumerRows returns a row for each consumer group, followed by its stuck keys.
-const consumerRows = f => (f.streams ?? []).flatMap(s => [
+function consumerRows(f) {
+  const troubled = namesWithProblems(f)
+  return tableRows(shortList(f.streams ?? [], {
+    noun: 'consumer groups', limit: maxListedConsumers, textsOf: s => [s.group, s.name, ...s.stuck.map(k => k.key)],
+    priority: s => troubled.has(s.group) ? 2 : s.stuck_keys ? 1 : 0,
+  }), rowsOfConsumer)
+}
+
+// rowsOfConsumer returns the row of a consumer group, followed by its stuck keys.
+const rowsOfConsumer = s => [
   keyed(el('tr', '',
     td('', s.group),
     td('wide', isolated(s.name)),
@@ -55,19 +71,22 @@ const consumerRows = f => (f.streams ?? []).flatMap(s => [
   ...s.stuck.slice(0, maxListedStuckKeys).map(k => noteRow(`${s.group} key ${k.key}`,
     isolated(k.key), `: message ${k.seq}, ${plural(k.attempts, 'attempt')} in ${formatAge(k.since) || formatDuration(0)}`,
     k.failure ? ': ' : '', isolated(k.failure))),
-])
+]
 
-function renderLocks({ locks }) {
-  const listed = locks.busiest.slice(0, maxListedLocks), names = locks.names + (locks.uncounted ?? 0)
+function renderLocks(f) {
+  const { locks } = f, names = locks.names + (locks.uncounted ?? 0), troubled = namesWithProblems(f)
+  const listed = shortList(locks.busiest, {
+    noun: 'locks', limit: maxListedLocks, textsOf: l => [l.name, ...l.holders.map(h => h.pid), ...l.next], priority: l => troubled.has(l.name),
+  })
   const row = l => keyed(el('tr', '',
     td('lock', withProps(isolated(l.name), { title: escapeControls(l.name) })),
     td('', el('span', 'seats', ...l.holders.map(h => memberLabel(h.pid)), l.limit > 1 ? el('span', 'soft', `${l.held} of ${l.limit}`) : '')),
     td('wide tight', formatAge(l.holders[0]?.since)),
     td('num', formatNumber(l.waiting)),
     td('wide', l.next.length ? memberLabel(l.next[0]) : '')), l.name)
-  renderTable('locks', listed.map(row))
+  renderTable('locks', tableRows(listed, row))
   $('lock-totals').textContent = `${formatNumber(names)} in use, ${plural(locks.waiting, 'waiter')}` +
-    (names > listed.length ? `; the ${listed.length} busiest are listed` : '')
+    (names > locks.busiest.length ? `; the ${locks.busiest.length} busiest are listed` : '')
 }
 
 const metaText = m => Object.entries(m.meta ?? {}).map(([key, value]) => `${key}=${value}`).join(' ')
@@ -86,13 +105,17 @@ function inboxCell(m) {
   return td(percent >= 90 ? 'full tight' : 'tight', meter, percent === 100 ? 'full' : percent + '\u202f%')
 }
 
+// namesCell lists the first few names of a member's elections or holdings. A line breaks between two names if it can.
+function namesCell(className, names) {
+  const shown = names.length > maxNamesInCell ? [...names.slice(0, maxNamesInCell - 1), `and ${names.length - maxNamesInCell + 1} more`] : names
+  return td(className, ...shown.flatMap((name, i) => [el('span', '', name + (i < shown.length - 1 ? ',' : '')), ' ']))
+}
+
 function memberRow(m) {
-  const holdings = m.holds.map((h, i) =>
-    el('span', '', `${h.group} ${h.indices.length > 15 ? h.count : formatRanges(h.indices)}${i < m.holds.length - 1 ? ',' : ''} `))
   return keyed(el('tr', '',
     td('', memberButton(m.pid, 'pid', el('span', '', m.pid))),
-    td('leads', m.leads.join(', ')),
-    td('holds', ...holdings),
+    namesCell('leads', m.leads),
+    namesCell('holds', m.holds.map(h => `${h.group} ${h.indices.length > 15 ? h.count : formatRanges(h.indices)}`)),
     inboxCell(m),
     td('num', m.mail ? formatNumber(m.mail) : ''),
     td('wide tight', formatAge(m.since)),
@@ -110,25 +133,18 @@ function departureRow(d) {
     td('wide'), td('wide', d.host), td('wide')), 'gone ' + d.pid)
 }
 
-// memberRows returns the members that match the search, and then those that have departed. A long list is cut off, with
-// the members first that have problems or lead.
+// memberRows returns the members, and then those that have departed. In a list that has to be cut off, the members come
+// first that have problems or lead. A shorter one keeps the order of the names.
 function memberRows(f) {
-  const words = $('find').value.toLowerCase().split(/\s+/).filter(Boolean)
-  const matches = (...texts) => words.every(word => texts.some(text => text?.toLowerCase().includes(word)))
-  const members = f.members.filter(m => !words.length || matches(m.pid, m.host, metaText(m), ...m.leads, ...m.holds.map(h => h.group)))
-  const departed = f.gone.filter(d => matches(d.pid, d.host))
-  $('find').hidden = f.members.length <= 12
-  if (!members.length && !departed.length) return [keyed(el('tr', '', td('soft', words.length ? 'No member matches the search.' : 'No members.')), 'none')]
-
-  const priority = m => (m.pid === state.selected) * 8 + (m.silent || inboxFill(m) > .6) * 4 + (m.mail > 0) * 2 + (m.leads.length > 0)
-  if (members.length > maxListed && !state.allMembers) members.sort((a, b) => priority(b) - priority(a))
-  const truncated = (list, limit, row, id, noun) => {
-    if (state.allMembers || list.length <= limit) return list.map(row)
-    const button = linkButton(id, `Show ${list.length - limit} more ${noun}`)
-    return [...list.slice(0, limit).map(row), keyed(el('tr', '', withProps(td('', button), { colSpan: 8 })), id)]
-  }
-  return [
-    ...truncated(members, maxListed, memberRow, 'everybody', 'members'),
-    ...truncated(departed, maxListedDepartures, departureRow, 'everybody-gone', 'former members'),
-  ]
+  if (!f.members.length && !f.gone.length && !searchWords().length) return [keyed(el('tr', '', td('soft', 'No members.')), 'none')]
+  const troubled = namesWithProblems(f), long = f.members.length > maxListed && !state.expanded.has('members')
+  const priority = m => (m.pid === state.selected) * 8 + (troubled.has(m.pid) || m.silent || inboxFill(m) > .6) * 4 + (m.mail > 0) * 2 + (m.leads.length > 0)
+  const members = shortList(f.members, {
+    noun: 'members', limit: maxListed, textsOf: m => [m.pid, m.host, metaText(m), ...m.leads, ...m.holds.map(h => h.group)],
+    priority: m => long ? priority(m) : 0,
+  })
+  const departed = shortList(f.gone, {
+    noun: 'former members', limit: maxListedDepartures, textsOf: d => [d.pid, d.host], priority: d => troubled.has(d.pid),
+  })
+  return [...tableRows(members, memberRow), ...tableRows(departed, departureRow)]
 }

@@ -79,10 +79,10 @@ function renderTimeline() {
 
   const changed = new Set(state.history.events.filter(e => e.type === 'leader').map(e => e.name))
   const elections = serviceElections(state.current).filter(needsLeader).sort((a, b) => changed.has(b.name) - changed.has(a.name))
-  const shown = state.allElections ? elections : elections.slice(0, maxTimelineElections)
+  const shown = state.expanded.has('tracks') ? elections : elections.slice(0, maxTimelineElections)
   for (const e of shown) addRow('of ' + e.name, e.name, el('div', 'track', ...leaderTrack(e, axis)))
   addRow('members', 'members', el('div', 'track', ...memberTrack(axis)))
-  addRow('axis', shown.length < elections.length ? linkButton('elections', `${elections.length - shown.length} more`) : '', axisLabels(axis))
+  addRow('axis', shown.length < elections.length ? listButton('tracks', `${elections.length - shown.length} more`) : '', axisLabels(axis))
 
   const rows = cells.length / 2
   cells.forEach((e, i) => { e.style.gridArea = `${1 + Math.floor(i / 2)} / ${1 + i % 2}` })

@@ -17,9 +17,11 @@ function render() {
   renderTable('jobs', jobRows(f))
   renderTable('streams', consumerRows(f))
   renderLocks(f)
+  $('past').hidden = searchWords().length > 0 // so that the matches are next to the search field
   renderTimeline()
   renderLog()
-  patchChildren($('rows'), memberRows(f))
+  renderTable('rows', memberRows(f))
+  renderSearch(f)
   hideClippedLabels()
 }
 
@@ -83,8 +85,7 @@ document.addEventListener('click', event => {
   const button = event.target.closest('button, .cells li')
   if (!button) return
   if (button.dataset.pid) toggleSelection(button.dataset.pid)
-  if (button.id.startsWith('everybody')) state.allMembers = true
-  if (button.id === 'elections') state.allElections = true
+  if (button.dataset.list) toggleList(button.dataset.list)
   if (button.id === 'now') {
     rewindTo(0)
     slider.focus()

@@ -1,0 +1,51 @@
+// The search, and the limit on the length of every list.
+
+// searchWords returns the words in the search field.
+const searchWords = () => $('find').value.toLowerCase().split(/\s+/).filter(Boolean)
+
+// matching returns the items that have every word of the search in one of their texts.
+function matching(items, textsOf) {
+  const words = searchWords()
+  if (!words.length) return items
+  return items.filter(item => {
+    const text = textsOf(item).join(' ').toLowerCase()
+    return words.every(word => text.includes(word))
+  })
+}
+
+// namesWithProblems returns the names of all objects that a problem is about.
+const namesWithProblems = f => new Set(f.problems.flatMap(p => [p.pid, p.election, p.group, p.lock, ...p.also ?? []]))
+
+// shortList selects what a list shows. It keeps the items that match the search, puts those with the highest priority
+// first, and cuts the list off at its limit unless the user has expanded it. noun is the plural of what the list holds.
+// It returns the items, and a button that expands or shortens the list, or null if the list is short anyway.
+function shortList(items, { noun, limit, textsOf, priority = () => 0 }) {
+  const found = matching(items, textsOf).toSorted((a, b) => priority(b) - priority(a))
+  if (found.length <= limit) return { shown: found, button: null }
+  const expanded = state.expanded.has(noun)
+  const button = listButton(noun, expanded ? `Show fewer ${noun}` : `Show ${formatNumber(found.length - limit)} more ${noun}`)
+  return { shown: expanded ? found : found.slice(0, limit), button }
+}
+
+// listElements renders a short list. render returns one or several elements for an item, and wrap one for the button.
+function listElements({ shown, button }, render, wrap) {
+  return [...shown.flatMap(item => render(item)), ...(button ? [keyed(wrap(button), 'more ' + button.dataset.list)] : [])]
+}
+
+// listButton returns a button that expands a list, or shortens it again.
+function listButton(noun, text) {
+  const button = el('button', 'more', text)
+  button.dataset.list = noun
+  return button
+}
+
+function toggleList(noun) {
+  if (!state.expanded.delete(noun)) state.expanded.add(noun)
+}
+
+// renderSearch shows the search field once there is enough to search, and says if nothing matches. It runs after the lists.
+function renderSearch(f) {
+  const objects = f.members.length + serviceElections(f).length + f.groups.length + f.jobs.length + f.locks.names + (f.limits?.length ?? 0)
+  $('find').hidden = objects <= 12 && !$('find').value
+  $('no-match').hidden = !searchWords().length || [...document.querySelectorAll('section')].some(s => !s.hidden)
+}
