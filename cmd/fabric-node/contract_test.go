@@ -1,0 +1,198 @@
+//go:build unix
+
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// A wrapper is a subcommand that runs a user's command. It is a column of TestCommandContract.
+type wrapper struct {
+	name         string
+	args         string // before the flags of a test; STREAM is the test's stream
+	standby      string // a pattern that a second host prints when it can take over
+	standbyQuery string // if set, standby is printed by this command line instead
+	move         string // the command line that moves the work away from host a; GROUP is the fabric's only group
+
+	isJob         bool // its runs are recorded
+	runsOnce      bool // no host runs the command again after it has ended
+	exitsWithWork bool // the wrapper exits with the command's code
+	takesStdin    bool
+	servesHTTP    bool
+	sharesPID     bool // several processes may have the same FABRIC_ID
+	moveWaits     bool // a move waits for the command without a limit
+
+	// awaitTurn runs in the command, and returns when that has the work. It is nil if every start has the work.
+	awaitTurn func(*contractWork)
+}
+
+var wrappers = []wrapper{
+	{name: "lead", args: "lead work", standby: "waiting to lead", move: "election transfer work b", exitsWithWork: true, takesStdin: true, servesHTTP: true, sharesPID: true},
+	{name: "once", args: "lead work --once 1h --label work", standby: "waiting to lead", move: "job cancel work",
+		isJob: true, runsOnce: true, exitsWithWork: true, takesStdin: true, servesHTTP: true, sharesPID: true},
+	{name: "cron", args: "cron --label work @every_3s work", standby: "WAITING", standbyQuery: "election show work", move: "job cancel work", isJob: true, servesHTTP: true, sharesPID: true},
+	{name: "lock", args: "lock work", standby: "waiting for the lock", exitsWithWork: true, takesStdin: true, sharesPID: true},
+	{name: "balance", args: "balance -p work", move: "group drain work a", servesHTTP: true, awaitTurn: (*contractWork).awaitFirstIndex},
+	{name: "consume", args: "consume STREAM -p work --key-token 2 --workers 1 --attempts 3", standby: "consuming", move: "group drain GROUP a", servesHTTP: true, moveWaits: true},
+	{name: "pipe", args: "pipe", standby: "campaigning", move: "election transfer work b",
+		exitsWithWork: true, servesHTTP: true, moveWaits: true, awaitTurn: (*contractWork).campaignOverPipe},
+}
+
+// A situation is a row of TestCommandContract.
+type situation struct {
+	name    string
+	applies func(wrapper) bool // nil: to every wrapper
+	check   func(*contractCell)
+}
+
+func canMove(w wrapper) bool { return w.move != "" }
+
+// The slowest situations come first.
+var situations = []situation{
+	{"lease lost while running", nil, func(c *contractCell) { c.loseLease(workIsStubborn, func(*proc) {}) }},
+	{"lease lost after SIGTERM", nil, func(c *contractCell) {
+		c.loseLease(workIsStubborn, func(a *proc) { a.Process.Signal(syscall.SIGTERM); c.await("asked") })
+	}},
+	{"lease lost during a move", canMove, func(c *contractCell) {
+		c.loseLease(workIsStubborn, func(*proc) { c.requestMove(); c.await("asked") })
+	}},
+	{"lease lost with leftovers", nil, func(c *contractCell) {
+		c.loseLease(workDaemonizes, func(*proc) { c.touch("go"); c.await("left behind") })
+	}},
+	{"wrapper gets SIGKILL", nil, func(c *contractCell) {
+		a := c.startPair(workHasChildren)
+		a.Process.Kill()
+		c.checkHandover()
+		a.prints("killed the command.*fabric-node has ended")
+	}},
+	{"SIGTERM", nil, func(c *contractCell) {
+		c.startPair(workIsSlow).Process.Signal(syscall.SIGTERM)
+		c.checkHandover("finished")
+	}},
+	{"planned move", canMove, func(c *contractCell) {
+		c.startPair(workIsSlow)
+		request := c.requestMove()
+		c.checkHandover("finished")
+		request.exits(exit.OK)
+	}},
+	{"planned move exceeds --grace", func(w wrapper) bool { return canMove(w) && !w.moveWaits }, func(c *contractCell) {
+		a := c.startPair(workIsStubborn, "-q", "--grace", "1s")
+		c.requestMove()
+		c.checkHandover()
+		a.prints("killed the command.*not finished within 1s")
+	}},
+	{"leftovers finish", nil, func(c *contractCell) {
+		c.startPair(workUploads)
+		c.touch("go")
+		c.checkHandover("finished")
+	}},
+	{"leftovers exceed --grace", nil, func(c *contractCell) {
+		a := c.startPair(workDaemonizes, "-q", "--grace", "1s")
+		c.touch("go")
+		c.checkHandover()
+		a.prints("(?s)left running.*not finished within 1s.*killed the command")
+		if c.exitsWithWork {
+			a.exits(exit.OK)
+		}
+	}},
+	{"file on stdin", func(w wrapper) bool { return w.takesStdin }, func(c *contractCell) {
+		a := c.prepare("a", workReadsInput)
+		file := natstest.Must(os.Open(tempFile(c.t, "input", "hello")))(c.t)
+		defer file.Close()
+		a.Stdin = file
+		a.start().exits(exit.OK)
+		if c.await(`input "hello"`); must(file.Seek(0, 1)) != 0 {
+			c.t.Error("the caller's offset has moved")
+		}
+	}},
+	{"data in an ignored pipe", func(w wrapper) bool { return w.takesStdin }, func(c *contractCell) {
+		a := c.prepare("a", workReadsInput)
+		a.Stdin = strings.NewReader("hello")
+		a.start().prints("use --stdin")
+		c.await(`input ""`)
+	}},
+	{"cannot start at start-up", nil, func(c *contractCell) {
+		a := c.prepare("a", workIdles)
+		c.writeCommand("#!/no/such/interpreter\n")
+		a.start().exits(exit.NoCommand)
+		a.prints("interpreter")
+		c.writeCommand(workScript)
+		c.prepare("b", workIdles).start()
+		c.awaitFirstAttempt()
+	}},
+	{"inner lock", nil, func(c *contractCell) {
+		c.prepare("a", workTakesALock).start()
+		if got := c.await("inner lock:"); got != "<nil>" {
+			c.t.Errorf("the inner lock ended with %s", got)
+		}
+	}},
+	{"shared FABRIC_ID", func(w wrapper) bool { return w.sharesPID }, func(c *contractCell) {
+		first := c.prepare("a", workIdles).start()
+		c.await("started")
+		c.startStandby("a", workIdles)
+		first.stop()
+		c.checkHandover()
+	}},
+	{"NATS is not up yet", nil, func(c *contractCell) {
+		c = newContractCell(c.t, natstest.Start(c.t), c.wrapper, 0)
+		c.server.Stop()
+		flags := []string{"--wait", "10m"}
+		if c.servesHTTP {
+			flags = []string{"--http", "127.0.0.1:0"}
+		}
+		b := c.prepare("b", workIdles, flags...).start()
+		b.prints("no server at")
+		time.Sleep(cli.DefaultTimeout + time.Second) // nothing shows that a timeout has not fired
+		if c.servesHTTP {
+			checkResponse(c.t, b.httpURL()+"/livez", http.StatusOK)
+			checkResponse(c.t, b.httpURL()+"/readyz", http.StatusServiceUnavailable)
+		}
+		c.server.Start()
+		c.awaitFirstAttempt()
+	}},
+	{"SIGUSR1, SIGUSR2 and SIGHUP", nil, func(c *contractCell) {
+		a := c.prepare("a", workIdles, "--grace", "1s").start()
+		c.await("started")
+		for _, sig := range []syscall.Signal{syscall.SIGUSR1, syscall.SIGUSR2} {
+			a.Process.Signal(sig)
+			c.await(fmt.Sprintf("signal %d", sig))
+		}
+		a.Process.Signal(syscall.SIGHUP)
+		a.code()
+		c.checkWorkIsGone()
+	}},
+}
+
+// TestCommandContract checks every wrapper in every situation, with real processes. The rules are those of docs/commands.md.
+func TestCommandContract(t *testing.T) {
+	natstest.Slow(t)
+	t.Parallel()
+	server := natstest.Start(t)
+	// The cells mostly wait for leases, so many more run at a time than t.Parallel would allow.
+	slots := make(chan struct{}, 32)
+	var cells sync.WaitGroup
+	for row, s := range situations {
+		for _, w := range wrappers {
+			if s.applies != nil && !s.applies(w) {
+				continue
+			}
+			slots <- struct{}{}
+			cells.Go(func() {
+				defer func() { <-slots }()
+				t.Run(s.name+"/"+w.name, func(t *testing.T) { s.check(newContractCell(t, server, w, row)) })
+			})
+		}
+	}
+	cells.Wait()
+}
