@@ -10,8 +10,9 @@ import (
 )
 
 // ListSkipped returns the sequences of the messages that a group has skipped and that have not succeeded since, in
-// ascending order. The stream may have deleted some of them. A group remembers about 32,000 skipped messages; of those that
-// release 0.3.0 or earlier has skipped, it knows only the last one of each partition.
+// ascending order. The stream may have deleted some of them. A group lists 32,768 skipped messages, divided
+// evenly among its partitions. Of those that release 0.3.0 or earlier has skipped, it lists only the last one of each partition.
+// Lag.UnlistedUpTo says whether the list is incomplete.
 //
 // The arguments, and the wait for JetStream, are those of [SkipMessage].
 func ListSkipped(ctx context.Context, node *fabric.Node, cfg Config) (seqs []uint64, err error) {
@@ -34,15 +35,26 @@ func ListSkipped(ctx context.Context, node *fabric.Node, cfg Config) (seqs []uin
 // messages of one key are redelivered in their order. A message that fails is skipped again.
 //
 // RetrySkipped returns when all attempts are over, with their number. If ctx is canceled first, the error wraps [ErrPending].
-// Up to 50 requests then remain with the group; call RetrySkipped again for the other messages.
+// Up to 50 requests then remain with the group; call RetrySkipped again for the other messages. If the group has skipped
+// older messages that it no longer lists, RetrySkipped retries the listed ones, and the error then wraps [ErrUnlisted].
 func RetrySkipped(ctx context.Context, node *fabric.Node, cfg Config) (retried int, err error) {
 	var requests []adminRequest
-	err = retryAdminStep(ctx, node, func() (err error) {
-		requests, err = requestsForSkipped(ctx, node, cfg)
+	var unlistedUpTo uint64
+	err = retryAdminStep(ctx, node, func() error {
+		progress, done, err := readProgressOfStream(ctx, node, cfg)
+		if err != nil {
+			return err
+		}
+		defer done()
+		unlistedUpTo = progress.unlistedUpTo
+		requests, err = progress.requestsForSkipped(ctx)
 		return err
 	})
 	if err == nil {
 		retried, err = submitInOrder(ctx, node, cfg.Group, requests)
+	}
+	if err == nil && unlistedUpTo > 0 {
+		err = fmt.Errorf("%w, so those up to sequence %d were not retried; find them in the dead letters or in the members' logs", ErrUnlisted, unlistedUpTo)
 	}
 	if err != nil {
 		return retried, fmt.Errorf("consume: retry the skipped messages of %s: %w", cfg.Group, err)
@@ -61,12 +73,7 @@ func (progress groupProgress) skipped() []uint64 {
 
 // requestsForSkipped returns a retry request for each skipped message that is still in the stream. One consumer reads the
 // headers of all messages that are close to each other.
-func requestsForSkipped(ctx context.Context, node *fabric.Node, cfg Config) (requests []adminRequest, err error) {
-	progress, done, err := readProgressOfStream(ctx, node, cfg)
-	if err != nil {
-		return nil, err
-	}
-	defer done()
+func (progress groupProgress) requestsForSkipped(ctx context.Context) (requests []adminRequest, err error) {
 	for seqs := progress.skipped(); len(seqs) > 0; {
 		before := len(seqs)
 		err := progress.readHeaders(ctx, seqs[0]-1, progress.filter.subjects(), progress.keyToken, true, func(m *Message, _ uint64) bool {

@@ -102,6 +102,9 @@ func (c *Consumer) resumePartition(load *cursorLoad, info *jetstream.StreamInfo)
 			k.Since = cmp.Or(k.Since, time.Now())
 		}
 		p.keys[k.Key].attemptState = attemptState{firstAttemptAt: k.Since, failure: k.Failure, msgTime: k.MsgTime, straggler: k.Straggler}
+		if backoff := c.inheritedBackoff(k.keyStatus); backoff > 0 {
+			c.startBackoff(p.keys[k.Key], backoff)
+		}
 	}
 	p.committed.Retried, p.committed.isDelta = cur.Retried, load.cursor.isDelta
 	p.committed.setPosition(was.upto(), was.Pending)
@@ -115,4 +118,13 @@ func (c *Consumer) resumePartition(load *cursorLoad, info *jetstream.StreamInfo)
 		p.lastSaved, p.dirty = nil, true
 	}
 	return p
+}
+
+// inheritedBackoff returns how long a pending key of a loaded cursor must still wait. Without that wait, every move or
+// restart would cost its message an attempt.
+func (c *Consumer) inheritedBackoff(k keyStatus) time.Duration {
+	if k.BackoffLeftMS <= 0 && k.Failures > 0 { // an earlier release has stored the cursor
+		return c.cfg.backoff(k.Failures)
+	}
+	return time.Duration(min(k.BackoffLeftMS, c.cfg.MaxBackoff.Milliseconds()+1)) * time.Millisecond
 }

@@ -86,3 +86,54 @@ func TestManyRetriesOfOneMessage(t *testing.T) {
 		}
 	})
 }
+
+// Restarts neither shorten the backoff of a message, which would use up its attempts, nor begin it again, which could
+// postpone its retry forever.
+func TestBackoffSurvivesRestarts(t *testing.T) {
+	for _, form := range []string{"without output", "atomic"} {
+		natstest.RunBubble(t, form, func(t *testing.T, s *natstest.Server) {
+			b := newFixture(t, s)
+			cfg, _ := b.billing(form)
+			cfg.Backoff, cfg.MaxBackoff = 10*time.Second, time.Minute
+			attempts := make(chan time.Time, 100)
+			fail := func(context.Context, *Message) error {
+				attempts <- time.Now()
+				return errors.New("503")
+			}
+			b.send("ada")
+			for range 6 {
+				a := b.join("a", cfg, fail)
+				time.Sleep(3 * time.Second)
+				a.stop()
+			}
+			if len(attempts) != 2 {
+				t.Fatalf("%d attempts in 18 s, want 2", len(attempts))
+			}
+			first, second := <-attempts, <-attempts
+			if got := second.Sub(first); got < cfg.Backoff {
+				t.Errorf("the retry came after %v, want at least %v", got, cfg.Backoff)
+			}
+		})
+	}
+}
+
+// The backoff also survives a crash, and a request to retry the message still ends it.
+func TestBackoffSurvivesCrash(t *testing.T) {
+	withFixture(t, func(t *testing.T, b *fixture) {
+		cfg := Config{Backoff: 10 * time.Minute}
+		var down atomic.Bool
+		a := b.join("a", cfg, failKeysWhile(b.record, &down, "ada"))
+		b.send("ada")
+		time.Sleep(3 * time.Second)
+		a.link.Cut()
+		defer a.link.Heal()
+		down.Store(false)
+		next := b.join("b", cfg, nil)
+		time.Sleep(3 * next.node.Lease())
+		if got := b.count(); got != 0 {
+			t.Fatal("the next owner has retried the message during its backoff")
+		}
+		natstest.Check(t, RetryMessage(natstest.Within(t, time.Minute), next.node, Config{Group: "g"}, 1))
+		b.await(1)
+	})
+}

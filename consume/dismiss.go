@@ -13,8 +13,9 @@ import (
 )
 
 // DismissWarnings ends the warnings of package status about messages that the group can never handle: those that the
-// stream deleted unread, and those with an invalid partition number. It reports whether there was anything to dismiss.
-// Messages that the group finds later cause a new warning, and [Stats] do not change.
+// stream deleted unread, and those with an invalid partition number. It also ends [ErrUnlisted] for the messages that
+// were skipped so far. It reports whether there was anything to dismiss. Messages
+// that the group finds later cause a new warning, and [Stats] do not change.
 //
 // A group without members keeps losing messages, so the warning about those that were deleted since the last member left
 // remains. The error wraps [ErrNoGroup] if there is no such group.
@@ -41,10 +42,15 @@ func dismissWarnings(ctx context.Context, node *fabric.Node, cfg Config) (dismis
 	if err != nil {
 		return false, err
 	}
-	seen := wire.Dismissal{LostAt: map[string]time.Time{}}
+	seen := wire.Dismissal{LostAt: map[string]time.Time{}, Unlisted: map[int]uint64{}}
+	for part, cur := range parseGroupRecords(cfg.Group, values).cursors {
+		if seq := cur.skipped().Unlisted; seq > 0 {
+			seen.Unlisted[part] = seq
+		}
+	}
 	for _, e := range values {
 		if audit := (wire.Audit{}); e.Key == lease.KeyValue(cfg.Group, wire.ValueAudit) && json.Unmarshal(e.Value, &audit) == nil {
-			seen.Invalid = audit.Invalid
+			seen.Invalid, seen.Wrong = audit.Invalid, audit.Wrong
 		}
 	}
 	for _, e := range reports {

@@ -40,6 +40,10 @@ var (
 	// ErrPending means that a request to skip or to retry a message is stored, but no member has carried it
 	// out yet.
 	ErrPending = errors.New("consume: the group has not carried out the request yet")
+	// ErrUnlisted means that a group has skipped more messages than it lists, so that [RetrySkipped] has not retried the
+	// older ones. Their sequences are in the header Fabric-Sequence of the dead letters, and in the members' logs.
+	// [RetryMessage] accepts them, and [DismissWarnings] ends the error.
+	ErrUnlisted = errors.New("consume: older skipped messages are not listed")
 	// ErrInUse means that a group still has members. The error is a [*balance.InUseError], which names them.
 	ErrInUse = balance.ErrInUse
 	// ErrHandled means that Handle was called before.

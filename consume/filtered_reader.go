@@ -2,7 +2,6 @@ package consume
 
 import (
 	"context"
-	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -45,7 +44,7 @@ func (c *Consumer) followIdle(ctx context.Context, r *streamReader, created time
 			return
 		}
 		if target.Last <= pos {
-			info, err := c.input.info(ctx)
+			info, err := c.checkedInfo(ctx)
 			if err != nil || !info.Created.Equal(created) {
 				return // the next heartbeat retries
 			}
@@ -76,8 +75,7 @@ func (w *trimWatch) notePosition(pos uint64) {
 	w.floor, w.nextFloor = min(w.floor, pos), min(w.nextFloor, pos)
 }
 
-// checkFilteredStream counts the messages that may have been lost, and ends the consumer if the stream is now partitioned in
-// another way. It runs every second.
+// checkFilteredStream counts the messages that may have been lost. It runs every second.
 func (c *Consumer) checkFilteredStream() {
 	c.mu.Lock()
 	c.trim.nextFloor = math.MaxUint64
@@ -87,15 +85,9 @@ func (c *Consumer) checkFilteredStream() {
 		}
 	}
 	c.mu.Unlock()
-	info, err := c.input.info(c.ctx)
+	info, err := c.checkedInfo(c.ctx)
 	if err != nil {
 		return // the readers log such errors
-	}
-	if f := c.start.Filter; f.partitioned() {
-		if _, err := newStreamFilter(Config{KeyToken: c.cfg.KeyToken, PartitionToken: f.PartitionToken, Partitions: f.Partitions}, info.Config); err != nil {
-			c.cancel(fmt.Errorf("%w: the partitioning of stream %s has changed; change it back, or start a new group: %w", ErrMismatch, c.cfg.Stream, err))
-			return
-		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

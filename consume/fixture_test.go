@@ -16,6 +16,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -169,3 +170,5 @@ func (b *fixture) join(pid string, cfg Config, h Handler) *testMember {
 	b.t.Cleanup(w.stop)
 	return w
 }
+
+func bucketOf(node *fabric.Node) *kv.Bucket { return inside.Host(node).Session.Bucket() }

@@ -38,7 +38,7 @@ func TestGolden(t *testing.T) {
 		"cursor": cursor{
 			Stream: "ORDERS", Created: at, KeyToken: 2, Seq: 111, PID: "a", streamTail: streamTail{900, at}, Skips: 1, Skip: &Skip{5, "orders.eve", "no", 3, at, false},
 			Partitions: defaultPartitions, Upto: 833, Blocked: true, Busy: true,
-			Pending:  []pendingKey{{"ada", []uint64{112, 212}, true, &straggler{"b", 7, "x"}, keyStatus{6, "503", at, at, 9}}},
+			Pending:  []pendingKey{{"ada", []uint64{112, 212}, true, &straggler{"b", 7, "x"}, keyStatus{6, "503", at, at, 9, 0}}},
 			Inflight: []inflightMsg{{112, true, 1, "ada", at, true, true, true, true}}, Retried: []string{"r"},
 		}.withSeal(0),
 		"start":    startRecord{Partitions: defaultPartitions, Level: 3, Created: at, Seq: 40},

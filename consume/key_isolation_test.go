@@ -254,9 +254,9 @@ func TestGapGrowsDuringAScan(t *testing.T) {
 	s := scheduler{partitions: make([]*partition, 1), maxBytes: 3000, maxWorkers: 1, maxPendingKeys: 10}
 	q := s.addPartition(0, 1000, nil).queueFor("b")
 	q.gap = seqGap{after: 100, upto: 1000, count: 1}
-	search := &gapSearch{seqGap: q.gap, seqs: []uint64{700}}
-	q.addSeq(1500, 0)
-	s.applyScan(q, 0, search.completeUpTo(5000), search.seqs)
+	search := &gapSearch{seqGap: q.gap, found: []queuedMsg{{seq: 700}}}
+	q.addSeq(&Message{Sequence: 1500}, 0)
+	s.applyScan(q, 0, search.completeUpTo(5000), search.found)
 	if q.gap.after >= 1500 || q.gap.upto != 1500 {
 		t.Errorf("the key has the messages %+v and the gap %+v, want message 1500 in the gap", q.queue, q.gap)
 	}

@@ -10,6 +10,8 @@ type queuedMsg struct {
 	seq  uint64
 	msg  *Message // nil if the message is not in memory and must be read from the stream
 	size int      // msg.size() when it was queued; the handler may change msg
+	// small is Message.small. It outlasts msg, so that reading the message again takes one request and no consumer.
+	small bool
 }
 
 // A seqGap is a range of the stream, after after and up to upto, in which a key may have messages whose
@@ -35,6 +37,7 @@ type keyQueue struct {
 	index        int  // its index there
 	running      bool // a worker has it
 	backingOff   bool // no worker may take it before endBackoff
+	inherited    bool // it comes from a stored cursor, and no worker has had it yet, so its cause of failure may be gone
 	inRetryQueue bool // it is in scheduler.retryQueue, or a worker took it from there
 	inScanQueue  bool // it is in scheduler.scanQueue
 
@@ -77,12 +80,13 @@ func (q *keyQueue) firstSeqs(seq uint64, n int) (list []uint64, more bool) {
 
 // addSeq appends a message without keeping it in memory. Its sequence is queued if the queue has fewer than
 // limit entries; otherwise it extends the gap.
-func (q *keyQueue) addSeq(seq uint64, limit int) {
+func (q *keyQueue) addSeq(m *Message, limit int) {
+	seq := m.Sequence
 	switch {
 	case q.gap.exists():
 		q.gap.upto, q.gap.count = seq, q.gap.count+1
 	case len(q.queue) < limit:
-		q.queue = append(q.queue, queuedMsg{seq: seq})
+		q.queue = append(q.queue, queuedMsg{seq: seq, small: m.small})
 	default:
 		q.gap = seqGap{seq - 1, seq, 1}
 	}

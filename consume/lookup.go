@@ -54,16 +54,32 @@ func (l *messageLookup) reset() {
 	l.small, l.probed, l.probedRange = nil, nil, seqRange{}
 }
 
-// noteSize records whether m, with dataSize bytes of data, is small. The stream has no message between after and m.
-func (l *messageLookup) noteSize(after uint64, m *Message, dataSize int, maxPayload int64) {
-	size := dataSize
+// isSmall reports whether the reply of STREAM.MSG.GET for m stays within maxPayload. With headersOnly, m was delivered without
+// its data.
+func isSmall(m *Message, headersOnly bool, maxPayload int64) bool {
+	size := len(m.Data)
+	if headersOnly {
+		sizes := m.Header.Values("Nats-Msg-Size")
+		if len(sizes) == 0 {
+			return false
+		}
+		var err error
+		if size, err = strconv.Atoi(sizes[len(sizes)-1]); err != nil { // the server's own value is the last one
+			return false
+		}
+	}
 	for name, values := range m.Header {
 		for _, value := range values {
 			size += len(name) + len(value) + len(": \r\n")
 		}
 	}
 	const jsonFields, longestEscape = 512, len(`\u0000`)
-	if int64(size*4/3+longestEscape*len(m.Subject)+jsonFields) > maxPayload*9/10 { // parsing may have trimmed the header
+	return int64(size*4/3+longestEscape*len(m.Subject)+jsonFields) <= maxPayload*9/10 // parsing may have trimmed the header
+}
+
+// noteSize records whether m is small. The stream has no message between after and m.
+func (l *messageLookup) noteSize(after uint64, m *Message) {
+	if !m.small {
 		return
 	}
 	l.mu.Lock()
@@ -71,15 +87,16 @@ func (l *messageLookup) noteSize(after uint64, m *Message, dataSize int, maxPayl
 	l.small.add(seqRange{after + 1, m.Sequence})
 }
 
-// message returns the message with a sequence. It returns nil only if the message is certainly deleted.
-func (l *messageLookup) message(ctx context.Context, seq uint64) (*Message, error) {
-	if m, err := l.smallMessage(ctx, seq); m != nil || err != nil {
+// message returns the message with a sequence. It returns nil only if the message is certainly deleted. small says that the
+// caller knows the message to be small.
+func (l *messageLookup) message(ctx context.Context, seq uint64, small bool) (*Message, error) {
+	if m, err := l.smallMessage(ctx, seq, small); m != nil || err != nil {
 		return m, err
 	}
 	if exists, err := l.probe(ctx, seq); !exists || err != nil {
 		return nil, err
 	}
-	if m, err := l.smallMessage(ctx, seq); m != nil || err != nil {
+	if m, err := l.smallMessage(ctx, seq, small); m != nil || err != nil {
 		return m, err
 	}
 	m, end, err := l.first(ctx, jetstream.ConsumerConfig{OptStartSeq: seq})
@@ -95,10 +112,11 @@ func (l *messageLookup) message(ctx context.Context, seq uint64) (*Message, erro
 	return nil, nil
 }
 
-// smallMessage returns a message if it is known to be small and STREAM.MSG.GET finds it. A nil result proves nothing.
-func (l *messageLookup) smallMessage(ctx context.Context, seq uint64) (*Message, error) {
+// smallMessage returns a message if the caller or l knows it to be small, and STREAM.MSG.GET finds it. A nil
+// result proves nothing.
+func (l *messageLookup) smallMessage(ctx context.Context, seq uint64, small bool) (*Message, error) {
 	l.mu.Lock()
-	small := l.small.contains(seq)
+	small = small || l.small.contains(seq)
 	l.mu.Unlock()
 	if !small {
 		return nil, nil
@@ -124,13 +142,9 @@ func (l *messageLookup) probe(ctx context.Context, seq uint64) (exists bool, err
 	if covered {
 		return exists, nil
 	}
-	found, last, maxPayload := map[uint64]bool{}, seq-1, l.js.Conn().MaxPayload()
+	found, last := map[uint64]bool{}, seq-1
 	end, err := l.read(ctx, jetstream.ConsumerConfig{OptStartSeq: seq, HeadersOnly: true}, probeMessages, func(m *Message) bool {
-		if sizes := m.Header.Values("Nats-Msg-Size"); len(sizes) > 0 { // the server's own value is the last one
-			if size, err := strconv.Atoi(sizes[len(sizes)-1]); err == nil {
-				l.noteSize(last, m, size, maxPayload)
-			}
-		}
+		l.noteSize(last, m)
 		found[m.Sequence], last = true, m.Sequence
 		return len(found) < probeMessages
 	})

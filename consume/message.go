@@ -27,6 +27,7 @@ type Message struct {
 	Token uint64
 
 	outputs []*nats.Msg // what the handler has published in this attempt
+	small   bool        // STREAM.MSG.GET can return it: see messageLookup
 }
 
 func newMessage(m *nats.Msg, at deliveryMetadata, keyToken int) *Message {

@@ -16,15 +16,15 @@ const (
 	maxAuditMessages = 500_000
 )
 
-// A partitionAudit finds the messages of a partitioned stream whose partition number is missing or invalid. No member's filter
-// matches them, and a filter cannot select "all other subjects". So the owner of partition 0 reads the headers of all
-// messages. It leaves out those that were stored while it saw a transform that numbers every message.
+// A partitionAudit finds the messages of a partitioned stream whose partition number is missing, out of range, or not the one
+// that the transform computes. No member's filter matches the first two kinds, and a filter cannot select "all other subjects".
+// So the owner of partition 0 reads the headers of all messages. It does so even if the stream's transform covers all subjects,
+// because the stream may have had another one for a moment.
 type partitionAudit struct {
-	token    uint64 // under which this member owns partition 0
-	record   wire.Audit
-	stored   wire.Audit
-	numbered bool      // at the position of record, the stream's transform covered all subjects
-	dueAt    time.Time // when headers are next read
+	token  uint64 // under which this member owns partition 0
+	record wire.Audit
+	stored wire.Audit
+	dueAt  time.Time // when headers are next read
 }
 
 // auditLoop runs the audit whenever this member owns partition 0, until the consumer stops.
@@ -37,10 +37,7 @@ func (c *Consumer) auditLoop() {
 			return
 		case audit == nil || audit.token != token:
 			audit, err = c.loadAudit(token)
-		case time.Now().Before(audit.dueAt):
-			return
-		}
-		if err == nil {
+		case !time.Now().Before(audit.dueAt):
 			err = c.continueAudit(audit)
 		}
 		if err != nil {
@@ -49,6 +46,7 @@ func (c *Consumer) auditLoop() {
 	})
 }
 
+// loadAudit returns an audit that is not due yet, so that a member that has just started spends its time on the backlog.
 func (c *Consumer) loadAudit(token uint64) (*partitionAudit, error) {
 	data, err := c.group.Get(c.ctx, wire.ValueAudit)
 	if err != nil {
@@ -62,12 +60,10 @@ func (c *Consumer) loadAudit(token uint64) (*partitionAudit, error) {
 	return audit, nil
 }
 
-// continueAudit checks the messages that have been stored since the last call. Before the audit is due, it only takes note
-// of the transform, so that a member that has just started spends its time on the backlog.
+// continueAudit checks the messages that have been stored since the last call.
 func (c *Consumer) continueAudit(audit *partitionAudit) error {
-	due := !time.Now().Before(audit.dueAt)
 	audit.dueAt = time.Now().Add(auditInterval)
-	info, err := c.input.info(c.ctx)
+	info, err := c.checkedInfo(c.ctx)
 	if err != nil {
 		return err
 	}
@@ -75,18 +71,15 @@ func (c *Consumer) continueAudit(audit *partitionAudit) error {
 		if !wasRestored(info, time.Time{}) {
 			r.Seq = 0
 		}
-		r.Created, audit.numbered = info.Created, false
+		r.Created = info.Created
 	}
-	numbered := transformsAllSubjects(info.Config)
-	switch {
-	case audit.record.Seq >= info.State.LastSeq, audit.numbered && numbered:
-		audit.record.Seq, audit.numbered = info.State.LastSeq, numbered
-	case due:
+	if audit.record.Seq >= info.State.LastSeq {
+		audit.record.Seq = info.State.LastSeq
+	} else {
 		complete, err := c.auditHeaders(audit, info)
 		if err != nil {
 			return err
 		}
-		audit.numbered = numbered && complete
 		if !complete {
 			audit.dueAt = time.Now()
 		}
@@ -104,32 +97,53 @@ func (c *Consumer) continueAudit(audit *partitionAudit) error {
 	return err
 }
 
-// auditHeaders reads the headers after the audit's position, and reports the messages that belong to no partition. complete
+// An auditFinding counts the messages with one kind of bad partition number.
+type auditFinding struct {
+	count uint64
+	first *Message
+}
+
+func (f *auditFinding) add(m *Message) {
+	if f.count == 0 {
+		f.first = m
+	}
+	f.count++
+}
+
+// auditHeaders reads the headers after the audit's position, and reports the messages with a bad partition number. complete
 // is false if it has stopped at maxAuditMessages.
 func (c *Consumer) auditHeaders(audit *partitionAudit, info *jetstream.StreamInfo) (complete bool, err error) {
-	var first *Message
-	var read, invalid uint64
+	var missing, wrong auditFinding
+	read, numberings := 0, numberingsOf(info.Config, c.cfg.PartitionToken)
 	err = c.input.readHeaders(c.ctx, audit.record.Seq, c.start.Filter.subjects(), c.cfg.KeyToken, false, func(m *Message, _ uint64) bool {
-		if c.partitionOf(m) == noPartition {
-			invalid++
-			audit.record.Invalid++
+		if part := c.partitionOf(m); part == noPartition {
+			missing.add(m)
 			audit.record.LastInvalid = m.Sequence
-			if first == nil {
-				first = m
-			}
+		} else if hasWrongNumber(numberings, m.Subject, part, c.start.Partitions) {
+			wrong.add(m)
+			audit.record.LastInvalid = m.Sequence
 		}
 		read++
 		audit.record.Seq = m.Sequence
 		return read < maxAuditMessages && m.Sequence < info.State.LastSeq
 	})
-	if invalid > 0 {
-		c.mu.Lock()
-		c.stats.InvalidPartition += invalid
-		c.mu.Unlock()
-		c.cfg.Logger.Error("messages have no valid partition number in their subject, so no member handles them; "+
-			"fix the stream's transform or the publisher, and publish them again",
-			"stream", c.cfg.Stream, "group", c.cfg.Group, "messages", invalid, "first_seq", first.Sequence,
-			"first_subject", truncate(first.Subject, maxFailureBytes), "partition_token", c.cfg.PartitionToken, "partitions", c.start.Partitions)
-	}
+	audit.record.Invalid += missing.count + wrong.count
+	audit.record.Wrong += wrong.count
+	c.reportFinding(missing, "messages have no valid partition number in their subject, so no member handles them; "+
+		"fix the stream's transform or the publisher, and publish them again")
+	c.reportFinding(wrong, "messages have another partition number than the stream's transform now gives their key; "+
+		"they are handled, but perhaps out of order, so check the results for their keys")
 	return read < maxAuditMessages, err
+}
+
+// reportFinding counts and logs a finding, unless it is empty.
+func (c *Consumer) reportFinding(f auditFinding, text string) {
+	if f.count == 0 {
+		return
+	}
+	c.mu.Lock()
+	c.stats.InvalidPartition += f.count
+	c.mu.Unlock()
+	c.cfg.Logger.Error(text, "stream", c.cfg.Stream, "group", c.cfg.Group, "messages", f.count, "first_seq", f.first.Sequence,
+		"first_subject", truncate(f.first.Subject, maxFailureBytes), "partition_token", c.cfg.PartitionToken, "partitions", c.start.Partitions)
 }

@@ -30,7 +30,7 @@ type pendingMsg struct {
 
 // startPreload starts a preload for keys that have just got their sequences, if it is worthwhile. The caller holds c.mu.
 func (c *Consumer) startPreload(keys []*keyQueue) {
-	wanted := messagesToPreload(keys)
+	wanted := messagesToPreload(keys, c.preloadSpread(keys))
 	if len(wanted) == 0 || !c.sched.hasSpareRoom(minPreloadMessages*messageOverhead) {
 		return
 	}
@@ -49,9 +49,22 @@ func (c *Consumer) startPreload(keys []*keyQueue) {
 	})
 }
 
-// messagesToPreload returns the newest messages that keys lack, as far back as they are close enough to each other, in stream
-// order.
-func messagesToPreload(keys []*keyQueue) (list []pendingMsg) {
+// preloadSpread returns how many sequences a preload for keys may pass for each message that it needs. In a partitioned
+// stream, it reads only the partitions of these keys, so it passes the other sequences without cost.
+func (c *Consumer) preloadSpread(keys []*keyQueue) uint64 {
+	if !c.start.Filter.partitioned() || len(keys) == 0 {
+		return maxPreloadSpread
+	}
+	parts := map[*partition]bool{}
+	for _, q := range keys {
+		parts[q.partition] = true
+	}
+	return uint64(maxPreloadSpread * c.start.Partitions / len(parts))
+}
+
+// messagesToPreload returns the newest messages that keys lack, in stream order, as far back as their average distance is
+// less than spread.
+func messagesToPreload(keys []*keyQueue, spread uint64) (list []pendingMsg) {
 	for _, q := range keys {
 		for _, e := range q.queue {
 			if e.msg == nil && !q.removed() {
@@ -61,7 +74,7 @@ func messagesToPreload(keys []*keyQueue) (list []pendingMsg) {
 	}
 	slices.SortFunc(list, func(a, b pendingMsg) int { return cmp.Compare(a.seq, b.seq) })
 	for ; len(list) >= minPreloadMessages; list = list[1:] {
-		if list[len(list)-1].seq-list[0].seq < uint64(len(list))*maxPreloadSpread {
+		if list[len(list)-1].seq-list[0].seq < uint64(len(list))*spread {
 			return list
 		}
 	}

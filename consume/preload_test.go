@@ -93,3 +93,46 @@ func TestPreloadIsIncomplete(t *testing.T) {
 		})
 	}
 }
+
+// When failing keys recover, their messages are far apart. A member that has read them once knows their sizes, so it needs
+// no consumer for each of them, whether or not it reads the whole stream.
+func TestRecoveryCreatesFewConsumers(t *testing.T) {
+	for name, cfg := range map[string]Config{
+		"plain":                  {},
+		"partitioned":            {PartitionToken: 3},
+		"subjects":               {Subjects: []string{"orders.*.new"}},
+		"subjects, after a scan": {Subjects: []string{"orders.*.new"}, Buffer: 4 * messageOverhead},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			const waiting = 16
+			b := newFixture(t, s)
+			if cfg.PartitionToken > 0 {
+				b.partition(4)
+			}
+			var failing atomic.Bool
+			failing.Store(true)
+			cfg.MaxBackoff = time.Second
+			b.join("a", cfg, failWhile(&failing, b.record))
+			b.join("b", cfg, failWhile(&failing, b.record))
+			for range waiting {
+				b.send("0")
+				time.Sleep(100 * time.Millisecond)
+				for range probeMessages { // a gap that one probe cannot bridge
+					natstest.Check(t, b.js.Conn().Publish("orders.other.viewed", []byte("-1")))
+				}
+			}
+			time.Sleep(2 * time.Second)
+			var created atomic.Int32
+			natstest.Subscribe(t, b.js.Conn(), "$JS.API.CONSUMER.CREATE.ORDERS.>", func(*nats.Msg) { created.Add(1) })
+			failing.Store(false)
+			natstest.Eventually(t, "the waiting messages", func() bool {
+				b.mu.Lock()
+				defer b.mu.Unlock()
+				return len(b.handled["0"]) == waiting
+			})
+			if got := created.Load(); got > 3 {
+				t.Errorf("%d consumers were created for %d messages, want at most 3", got, waiting)
+			}
+		})
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 // A groupProgress is what a group has stored, and the stream that it reads.
@@ -21,6 +22,9 @@ type groupProgress struct {
 	filter   *streamFilter
 	lastSeq  uint64   // the end of the stream
 	cursors  []cursor // by partition
+	// unlistedUpTo is the highest sequence that may belong to a skipped message which the cursors do not list. It is 0 if the
+	// stream has deleted all such messages, or an operator has dismissed them.
+	unlistedUpTo uint64
 }
 
 // readProgress reads the progress of a group. If there is no error, the caller must call done.
@@ -50,6 +54,9 @@ func readProgress(ctx context.Context, node *fabric.Node, cfg Config) (progress 
 	progress.lastSeq = info.State.LastSeq
 	for i := range progress.cursors {
 		progress.cursors[i].rebase(info, g.start)
+		if seq := progress.cursors[i].skipped().Unlisted; seq >= info.State.FirstSeq && seq > g.dismissal.Unlisted[i] {
+			progress.unlistedUpTo = max(progress.unlistedUpTo, seq)
+		}
 	}
 	return progress, done, nil
 }
@@ -65,8 +72,9 @@ func (progress groupProgress) message(ctx context.Context, seq uint64, keyToken 
 
 // groupRecords is what the bucket has of one group.
 type groupRecords struct {
-	start   startRecord // completed from a cursor, if an earlier release has started the group
-	cursors []cursor    // by partition; nil if the group has stored none
+	start     startRecord // completed from a cursor, if an earlier release has started the group
+	cursors   []cursor    // by partition; nil if the group has stored none
+	dismissal wire.Dismissal
 }
 
 // parseGroupRecords picks the records of a group from entries of the bucket.
@@ -74,6 +82,9 @@ func parseGroupRecords(group string, entries []kv.Entry) (g groupRecords) {
 	for _, e := range entries {
 		if e.Key == lease.KeyValue(group, "start") {
 			_ = json.Unmarshal(e.Value, &g.start) // members refuse an invalid record
+		}
+		if e.Key == lease.KeyValue(group, wire.ValueDismissal) {
+			_ = json.Unmarshal(e.Value, &g.dismissal) // an invalid record dismisses nothing
 		}
 	}
 	for _, e := range entries {

@@ -142,7 +142,8 @@ func (pc *pullConsumer) pull(ctx context.Context, keyToken int, f func(m *Messag
 	defer sub.Unsubscribe()
 	heartbeatCheck := time.NewTicker(2 * pullHeartbeat)
 	defer heartbeatCheck.Stop()
-	w := newPullWindow(min(pc.batch, cmp.Or(pc.info.Config.MaxRequestBatch, pc.batch)), int(nc.MaxPayload()))
+	maxPayload := nc.MaxPayload()
+	w := newPullWindow(min(pc.batch, cmp.Or(pc.info.Config.MaxRequestBatch, pc.batch)), int(maxPayload))
 	expiredAt := uint64(1) // the value of next when a request last expired
 	for next, heard := uint64(1), false; err == nil && ctx.Err() == nil; {
 		if request := w.nextRequest(); request != nil {
@@ -190,7 +191,9 @@ func (pc *pullConsumer) pull(ctx context.Context, keyToken int, f func(m *Messag
 			return errDeliveryGap
 		}
 		next, w.outstanding = next+1, w.outstanding-1
-		if !f(newMessage(m, at, keyToken), at.remaining) {
+		delivered := newMessage(m, at, keyToken)
+		delivered.small = isSmall(delivered, pc.info.Config.HeadersOnly, maxPayload)
+		if !f(delivered, at.remaining) {
 			return nil
 		}
 	}

@@ -29,7 +29,8 @@ type lastReport struct {
 	lostAt        time.Time // when that sum last rose
 }
 
-// storeReport stores the state of this member's partitions, if it has changed.
+// storeReport stores the state of this member's partitions, if it has changed. It reads the state of the stream for that, and so
+// also checks the stream's settings.
 func (c *Consumer) storeReport(ctx context.Context) {
 	select {
 	case c.lastReport.sem <- struct{}{}:
@@ -38,9 +39,8 @@ func (c *Consumer) storeReport(ctx context.Context) {
 		return
 	}
 	r, unread := c.buildReport()
-	c.addHealth(&r)
 	if len(unread) > 0 {
-		if info, err := c.input.info(ctx); err == nil {
+		if info, err := c.checkedInfo(ctx); err == nil {
 			var others uint64 // an estimate: each partition has an equal share of the messages that it has not read
 			for pos, partitions := range unread {
 				others += (info.State.LastSeq - min(info.State.LastSeq, max(pos+1, info.State.FirstSeq)-1)) * partitions
@@ -48,6 +48,7 @@ func (c *Consumer) storeReport(ctx context.Context) {
 			r.Behind += others / uint64(c.start.Partitions)
 		}
 	}
+	c.addHealth(&r)
 	if r.Blocked > 0 && r.InOrder && !c.lastReport.warnedBlocked {
 		c.lastReport.warnedBlocked = true
 		c.cfg.Logger.Warn("other keys wait behind a stuck key; to let them continue, "+raiseLevelHint, "stream", c.cfg.Stream, "group", c.cfg.Group)
@@ -64,13 +65,14 @@ func (c *Consumer) storeReport(ctx context.Context) {
 	}
 }
 
-// addHealth adds the lasting failure and the lost messages to a report. The caller holds c.lastReport.sem.
+// addHealth adds the lasting failure, the warning about settings and the lost messages to a report. The caller holds c.lastReport.sem.
 func (c *Consumer) addHealth(r *wire.Report) {
 	stats := c.Stats()
 	if losses := stats.Lost + stats.PossiblyLost; losses > c.lastReport.losses {
 		c.lastReport.losses, c.lastReport.lostAt = losses, time.Now().UTC()
 	}
 	r.Failing, r.Lost, r.PossiblyLost, r.LostAt = c.failures.lasting(), stats.Lost, stats.PossiblyLost, c.lastReport.lostAt
+	r.Warning = c.settings.currentRisk()
 }
 
 // addSkip notes the last skip of a partition in a report.
@@ -107,8 +109,9 @@ func (c *Consumer) buildReport() (r wire.Report, unread map[uint64]uint64) {
 			if k, ok := q.stuckRedelivery(p.pos(), now); ok {
 				r.Stuck = append(r.Stuck, wire.Stuck(k))
 			} else if q.stuck(now) {
+				status := keyStatus{Failures: q.failures, Failure: q.failure, Since: q.firstAttemptAt, Waiting: waiting}
 				inflight := p.suspects[q.firstSeq()]
-				r.Stuck = append(r.Stuck, wire.Stuck(newStuck(truncate(q.key, maxFailureBytes), q.firstSeq(), keyStatus{q.failures, q.failure, q.firstAttemptAt, time.Time{}, waiting}, inflight)))
+				r.Stuck = append(r.Stuck, wire.Stuck(newStuck(truncate(q.key, maxFailureBytes), q.firstSeq(), status, inflight)))
 			}
 		}
 		if len(r.Stuck) > before && p.pendingWeight >= c.sched.maxPendingKeys && (len(p.ready) > 0 || p.parked) {

@@ -24,7 +24,7 @@ func (c *Consumer) fetchMessage(item workItem) (*Message, error) {
 	if m := c.awaitPreload(item); m != nil {
 		return m, nil
 	}
-	m, err := c.lookup.message(c.ctx, item.seq)
+	m, err := c.lookup.message(c.ctx, item.seq, item.small)
 	if err != nil {
 		return nil, err
 	}
@@ -34,7 +34,7 @@ func (c *Consumer) fetchMessage(item workItem) (*Message, error) {
 	if m != nil && !c.belongsTo(m, item.queue) {
 		return nil, nil
 	}
-	var next []uint64
+	var next []queuedMsg
 	c.mu.Lock()
 	if m == nil {
 		c.sched.lostMessages++
@@ -44,7 +44,7 @@ func (c *Consumer) fetchMessage(item workItem) (*Message, error) {
 	if m != nil && item.queue.failures == 0 && !item.redelivery && m.size() <= maxReadAheadBytes && c.sched.fits(readAheadMessages*m.size()) {
 		for _, e := range item.queue.queue[1:min(len(item.queue.queue), readAheadMessages)] {
 			if e.msg == nil {
-				next = append(next, e.seq)
+				next = append(next, e)
 			}
 		}
 	}
@@ -53,8 +53,8 @@ func (c *Consumer) fetchMessage(item workItem) (*Message, error) {
 	if m == nil && stuck {
 		c.cfg.Logger.Warn("a stuck message was deleted from the stream; its key continues", "stream", c.cfg.Stream, "seq", item.seq, "key", item.queue.key)
 	}
-	forEachParallel(next, func(seq uint64) {
-		if m, _ := c.lookup.smallMessage(c.ctx, seq); m != nil && c.belongsTo(m, item.queue) { // errors are left to the message's own attempt
+	forEachParallel(next, func(e queuedMsg) {
+		if m, _ := c.lookup.smallMessage(c.ctx, e.seq, e.small); m != nil && c.belongsTo(m, item.queue) { // errors are left to the message's own attempt
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.sched.cacheMessage(item.queue, m)
@@ -95,15 +95,15 @@ type searchKey struct {
 // A gapSearch is the gap of one key, and the sequences that a scan has found in it.
 type gapSearch struct {
 	seqGap
-	seqs []uint64
-	full bool // seqs has as many as the key may keep
+	found []queuedMsg
+	full  bool // found has as many as the key may keep
 }
 
-// completeUpTo returns up to which sequence seqs has all messages of the key, if the scan has reached to.
+// completeUpTo returns up to which sequence found has all messages of the key, if the scan has reached to.
 // It stops at the end of the searched gap: the key's gap may have grown in the meantime.
 func (search *gapSearch) completeUpTo(to uint64) uint64 {
 	if search.full {
-		return search.seqs[len(search.seqs)-1]
+		return search.found[len(search.found)-1].seq
 	}
 	return min(to, search.upto)
 }
@@ -138,7 +138,7 @@ func (c *Consumer) scanLoop() {
 		c.mu.Lock()
 		for _, q := range append(list[1:], list[0]) { // the first key goes to the end of the queue
 			search := searches[searchKey{q.partition.id, q.key}]
-			c.sched.applyScan(q, lead.after, search.completeUpTo(to), search.seqs)
+			c.sched.applyScan(q, lead.after, search.completeUpTo(to), search.found)
 		}
 		c.startPreload(list)
 		c.startWorker()
@@ -158,8 +158,8 @@ func (c *Consumer) searchGap(ctx context.Context, lead *gapSearch, searches map[
 	to, n, ended := lead.after, 0, true
 	err = c.input.readHeaders(ctx, lead.after, filters, c.cfg.KeyToken, false, func(m *Message, _ uint64) bool {
 		if search := searches[searchKey{c.partitionOf(m), m.Key}]; search != nil && !search.full && search.after < m.Sequence && m.Sequence <= search.upto {
-			search.seqs = append(search.seqs, m.Sequence)
-			search.full = len(search.seqs) == limit
+			search.found = append(search.found, queuedMsg{seq: m.Sequence, small: m.small})
+			search.full = len(search.found) == limit
 		}
 		to, n = m.Sequence, n+1
 		ended = to < lead.upto && n < maxScanMessages && !lead.full

@@ -65,7 +65,8 @@ func (s *scheduler) seqsPerKey() int {
 	return max(minQueuedSeqs, min(maxQueuedSeqs, s.maxBytes/messageOverhead/(1+s.failingKeys)))
 }
 
-// addPartition adds a partition that is handled up to upto, except for the pending keys.
+// addPartition adds a partition that is handled up to upto, except for the pending keys. The caller must call endBackoff
+// for those that have failed or have a backoff.
 func (s *scheduler) addPartition(part int, upto uint64, pending []pendingKey) *partition {
 	p := &partition{id: part, keys: map[string]*keyQueue{}, readSeq: upto, highestStarted: upto, savedSeq: upto}
 	s.partitions[part], s.needsReaders = p, true
@@ -78,6 +79,7 @@ func (s *scheduler) addPartition(part int, upto uint64, pending []pendingKey) *p
 			q.gap = seqGap{last, upto, k.Waiting - min(k.Waiting, uint64(len(k.Seqs)))}
 		}
 		s.setFailures(q, k.Failures)
+		q.backingOff, q.inherited = k.Failures > 0 || k.BackoffLeftMS > 0, true
 		s.requeue(q)
 	}
 	return p
@@ -142,13 +144,13 @@ func (s *scheduler) offer(r *streamReader, part int, m *Message, evict bool) boo
 	}
 	if p := s.partitions[part]; p != nil && p.reader == r && m.Sequence > p.readSeq {
 		switch q := p.keys[m.Key]; {
-		case q != nil && (q.gap.exists() || q.failures > 0 && (q.backingOff || !s.hasSpareRoom(m.size()))):
-			q.addSeq(m.Sequence, s.seqsPerKey())
+		case q != nil && (q.gap.exists() || q.failures > 0 && (q.backingOff && !q.inherited || !s.hasSpareRoom(m.size()))):
+			q.addSeq(m, s.seqsPerKey())
 		case !s.fits(m.size()):
 			return evict && s.evictMessages(m.size()) && s.offer(r, part, m, false)
 		default:
 			q = p.queueFor(m.Key)
-			q.queue = append(q.queue, queuedMsg{m.Sequence, m, m.size()})
+			q.queue = append(q.queue, queuedMsg{m.Sequence, m, m.size(), m.small})
 			s.addBytes(q, m.size())
 			s.requeue(q)
 		}
@@ -288,6 +290,7 @@ func (s *scheduler) take() (q *keyQueue) {
 		s.markRunnable(p)
 	}
 	q.running, q.partition.dirty, s.lastWasRetry = true, true, q.inRetryQueue
+	q.inherited = false
 	q.partition.running++
 	s.running++
 	return q
@@ -336,7 +339,7 @@ const rereadAfterFailures = 5
 func (s *scheduler) cacheMessage(q *keyQueue, m *Message) {
 	i, ok := slices.BinarySearchFunc(q.queue, m.Sequence, func(e queuedMsg, seq uint64) int { return cmp.Compare(e.seq, seq) })
 	if ok && !q.partition.removed && q.queue[i].msg == nil && s.fits(m.size()) {
-		q.queue[i].msg, q.queue[i].size = m, m.size()
+		q.queue[i] = queuedMsg{m.Sequence, m, m.size(), m.small}
 		s.addBytes(q, m.size())
 	}
 }
@@ -348,16 +351,16 @@ func (s *scheduler) takeScanQueue() (list []*keyQueue) {
 	return list
 }
 
-// applyScan shrinks the gap of a key. seqs are all messages of that key in the range (from, to].
-func (s *scheduler) applyScan(q *keyQueue, from, to uint64, seqs []uint64) {
+// applyScan shrinks the gap of a key. found has all messages of that key in the range (from, to].
+func (s *scheduler) applyScan(q *keyQueue, from, to uint64, found []queuedMsg) {
 	q.inScanQueue = false
 	if q.removed() {
 		return
 	}
 	if g := &q.gap; g.exists() && from <= g.after && g.after < to {
-		for _, seq := range seqs {
-			if g.after < seq && seq <= g.upto {
-				q.queue, g.count = append(q.queue, queuedMsg{seq: seq}), g.count-min(g.count, 1)
+		for _, e := range found {
+			if g.after < e.seq && e.seq <= g.upto {
+				q.queue, g.count = append(q.queue, e), g.count-min(g.count, 1)
 			}
 		}
 		g.after = to

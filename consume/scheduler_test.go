@@ -158,13 +158,13 @@ func (sim *simulation) scan(member *simMember) {
 	from := list[0].gap.after
 	to := min(from+1+uint64(sim.r.IntN(300)), uint64(len(sim.stream)))
 	for _, q := range append(list[1:], list[0]) {
-		var seqs []uint64
+		var found []queuedMsg
 		for seq := from + 1; seq <= to; seq++ {
 			if sim.stream[seq-1] == q.key && !sim.deleted[seq] {
-				seqs = append(seqs, seq)
+				found = append(found, queuedMsg{seq: seq})
 			}
 		}
-		member.sched.applyScan(q, from, to, seqs)
+		member.sched.applyScan(q, from, to, found)
 	}
 }
 

@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"sync/atomic"
@@ -101,4 +102,31 @@ func TestSkipListUnlisted(t *testing.T) {
 			t.Errorf("%s: %v may be skipped, want %v", tt.name, got, tt.want)
 		}
 	}
+}
+
+// RetrySkipped does not report success while skipped messages remain that the group no longer lists.
+func TestRetrySkippedReportsUnlisted(t *testing.T) {
+	withFixture(t, func(t *testing.T, b *fixture) {
+		const listed, unlisted = maxListedSkips / MaxPartitions, 3
+		b.partition(MaxPartitions)
+		var down atomic.Bool
+		a := b.join("a", Config{PartitionToken: 3, Attempts: 1}, failKeysWhile(func(context.Context, *Message) error { return nil }, &down, "0"))
+		b.publish(listed+unlisted, 1)
+		time.Sleep(3 * time.Second)
+		down.Store(false)
+		ctx, group := natstest.Within(t, time.Minute), Config{Group: "g"}
+		if n, err := RetrySkipped(ctx, a.node, group); n != listed || !errors.Is(err, ErrUnlisted) {
+			t.Fatalf("RetrySkipped = %d, %v, want %d and ErrUnlisted", n, err, listed)
+		}
+		if got := b.lag(a).UnlistedUpTo; got != unlisted {
+			t.Errorf("UnlistedUpTo = %d, want %d", got, unlisted)
+		}
+		natstest.Check(t, RetryMessage(ctx, a.node, group, unlisted))
+		if dismissed := natstest.Must(DismissWarnings(ctx, a.node, group))(t); !dismissed {
+			t.Error("DismissWarnings has found nothing to dismiss")
+		}
+		if n, err := RetrySkipped(ctx, a.node, group); n != 0 || err != nil {
+			t.Errorf("after DismissWarnings, RetrySkipped = %d, %v, want 0 and no error", n, err)
+		}
+	})
 }

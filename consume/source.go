@@ -170,7 +170,7 @@ func (s streamClient) flush(ctx context.Context) error {
 }
 
 func (got rawMsg) message(keyToken int) *Message {
-	m := &Message{Subject: got.Subject, Key: keyOf(got.Subject, keyToken), Data: got.Data, Sequence: got.Seq, Time: got.Time.Local()}
+	m := &Message{Subject: got.Subject, Key: keyOf(got.Subject, keyToken), Data: got.Data, Sequence: got.Seq, Time: got.Time.Local(), small: true}
 	if len(got.Header) > 0 {
 		m.Header, _ = nats.DecodeHeadersMsg(got.Header) // a reader also drops headers that it cannot parse
 	}

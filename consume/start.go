@@ -106,6 +106,9 @@ func (c *Consumer) checkStart(ctx context.Context, s startRecord, filter *stream
 	if cursorStream(s.Stream, s.Filter) == cursorStream(c.cfg.Stream, filter) && s.KeyToken == c.cfg.KeyToken {
 		return nil
 	}
+	if s.Stream == c.cfg.Stream && s.Filter.partitioned() && filter.partitioned() && s.Filter.Partitions != filter.Partitions && c.cfg.Partitions == 0 {
+		return errRenumbered(c.cfg, s.Filter.Partitions, filter.Partitions)
+	}
 	settings := fmt.Sprintf("stream %s with key token %d", s.Stream, s.KeyToken)
 	if s.Filter != nil || filter != nil && s.Stream == c.cfg.Stream {
 		settings += ", " + s.Filter.String()

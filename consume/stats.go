@@ -18,8 +18,10 @@ type Stats struct {
 	// have belonged to other members or other subjects. Messages that are deleted from the middle of the
 	// stream are not detected. It is always 0 without Config.PartitionToken and Config.Subjects.
 	PossiblyLost uint64
-	// InvalidPartition counts the messages of a partitioned stream that no member handles, because their
-	// partition number is missing or out of range. The owner of partition 0 looks for them every 10 s.
+	// InvalidPartition counts the messages of a partitioned stream with a bad partition number. If it is missing
+	// or out of range, no member handles the message. If it differs from the one that the stream's transform
+	// computes, the message is handled, but perhaps out of order. The owner of partition 0 looks for both kinds
+	// every 10 s.
 	InvalidPartition uint64
 }
 

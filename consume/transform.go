@@ -76,11 +76,7 @@ func checkTransform(cfg Config, t jetstream.SubjectTransformConfig) (partitions 
 		return 0, &ConfigError{"PartitionToken", fmt.Sprintf("it is %d, but the stream's transform %q puts the partition number into token %d",
 			cfg.PartitionToken, t.Destination, at+1)}
 	}
-	var args []int // the number of partitions, and the wildcards that are hashed
-	for text := range strings.SplitSeq(partitionFunction.FindStringSubmatch(tokens[cfg.PartitionToken-1])[1], ",") {
-		n, _ := strconv.Atoi(strings.TrimSpace(text)) // the server has accepted it
-		args = append(args, n)
-	}
+	args := partitionArgs(tokens[cfg.PartitionToken-1])
 	if args[0] < 1 || args[0] > MaxPartitions {
 		return 0, &ConfigError{"Partitions", fmt.Sprintf("the stream's transform %q makes %d partitions, and 1 to %d are possible", t.Destination, args[0], MaxPartitions)}
 	}
@@ -100,24 +96,57 @@ func keyDeterminesPartition(cfg Config, t jetstream.SubjectTransformConfig, hash
 	if cfg.KeyToken > len(tokens) {
 		return tokens[len(tokens)-1] != ">" // the key is the whole subject, unless the subject can be longer
 	}
-	match := wildcardFunction.FindStringSubmatch(tokens[cfg.KeyToken-1])
-	if match == nil {
+	key := copiedWildcard(tokens[cfg.KeyToken-1])
+	if key == 0 {
 		return false
 	}
 	if len(hashed) == 0 { // the whole subject is hashed
 		source := strings.Split(t.Source, ".")
 		return !slices.Contains(source, ">") && len(slices.DeleteFunc(source, func(s string) bool { return s != "*" })) == 1
 	}
-	key, _ := strconv.Atoi(match[1] + match[2])
 	return !slices.ContainsFunc(hashed, func(wildcard int) bool { return wildcard != key })
 }
 
-// transformsAllSubjects reports whether the stream's own transform gives every new message a partition number.
-func transformsAllSubjects(stream jetstream.StreamConfig) bool {
-	t := stream.SubjectTransform
-	return t != nil && slices.ContainsFunc(strings.Split(t.Destination, "."), partitionFunction.MatchString) &&
-		len(stream.Sources) == 0 && stream.Mirror == nil &&
-		!slices.ContainsFunc(stream.Subjects, func(s string) bool { return !filterCovers(cmp.Or(t.Source, ">"), s) })
+// partitionArgs returns the arguments of a token that is a partition function: the number of partitions, and the wildcards
+// that are hashed. It returns nil for any other token.
+func partitionArgs(token string) (args []int) {
+	match := partitionFunction.FindStringSubmatch(token)
+	if match == nil {
+		return nil
+	}
+	for text := range strings.SplitSeq(match[1], ",") {
+		n, _ := strconv.Atoi(strings.TrimSpace(text)) // the server has accepted it
+		args = append(args, n)
+	}
+	return args
+}
+
+// copiedWildcard returns which wildcard of the source a token of a destination copies, counted from 1, or 0.
+func copiedWildcard(token string) (n int) {
+	if match := wildcardFunction.FindStringSubmatch(token); match != nil {
+		n, _ = strconv.Atoi(match[1] + match[2])
+	}
+	return n
+}
+
+// checkKeyIsNoPartition returns an error if the key is the partition number of a transform that cfg does not know of. That
+// happens when the tokens were counted in the published subject.
+func checkKeyIsNoPartition(cfg Config, stream jetstream.StreamConfig) *ConfigError {
+	for _, t := range storedTransforms(stream) {
+		tokens := strings.Split(t.Destination, ".")
+		if cfg.PartitionToken != 0 || cfg.KeyToken == 0 || cfg.KeyToken > len(tokens) || !partitionFunction.MatchString(tokens[cfg.KeyToken-1]) {
+			continue
+		}
+		right := Config{PartitionToken: cfg.KeyToken} // with KeyToken 0, unless a single token determines the partition
+		for key := 1; key <= len(tokens) && right.KeyToken == 0; key++ {
+			if _, err := checkTransform(Config{PartitionToken: cfg.KeyToken, KeyToken: key}, t); err == nil && key != cfg.KeyToken {
+				right.KeyToken = key
+			}
+		}
+		return &ConfigError{"KeyToken", fmt.Sprintf("token %d is the partition number that the stream's transform %q inserts, so unrelated "+
+			"messages share a key: set the partition token to %d and the key token to %d", cfg.KeyToken, t.Destination, right.PartitionToken, right.KeyToken)}
+	}
+	return nil
 }
 
 // checkSubjects returns an error for a filter that cannot match any new message of the stream, because a group with such a
@@ -139,11 +168,16 @@ func checkSubjects(filters []string, stream jetstream.StreamConfig) error {
 	return nil
 }
 
+// anyNumber is a wildcard in the result of destinationFilter that matches only numbers.
+const anyNumber = "<number>"
+
 // destinationFilter returns a filter that matches all subjects which a transform with this destination produces.
 func destinationFilter(destination string) string {
 	tokens := strings.Split(destination, ".")
 	for i, t := range tokens {
-		if partitionFunction.MatchString(t) || wildcardFunction.MatchString(t) {
+		if partitionFunction.MatchString(t) {
+			tokens[i] = anyNumber
+		} else if wildcardFunction.MatchString(t) {
 			tokens[i] = "*"
 		} else if strings.Contains(t, "{{") { // the other functions can produce several tokens
 			return strings.Join(append(tokens[:i], ">"), ".")
@@ -152,14 +186,15 @@ func destinationFilter(destination string) string {
 	return strings.Join(tokens, ".")
 }
 
-// filtersOverlap reports whether some subject matches both filters.
+// filtersOverlap reports whether some subject matches both filters. Only a may contain anyNumber.
 func filtersOverlap(a, b string) bool {
 	as, bs := strings.Split(a, "."), strings.Split(b, ".")
 	for i := range min(len(as), len(bs)) {
 		if as[i] == ">" || bs[i] == ">" {
 			return true
 		}
-		if as[i] != bs[i] && as[i] != "*" && bs[i] != "*" {
+		isNumber := as[i] == anyNumber && strings.Trim(bs[i], "0123456789") == ""
+		if as[i] != bs[i] && as[i] != "*" && bs[i] != "*" && !isNumber {
 			return false
 		}
 	}

@@ -43,7 +43,8 @@ const (
 	CodeConsumerFailing          Code = "consumer_failing"           // a member cannot read the stream, or cannot store its results
 	CodeConsumerNoMembers        Code = "consumer_no_members"        // messages are waiting, and the group has no members
 	CodeConsumerMessagesLost     Code = "consumer_messages_lost"     // the stream deleted messages before the group had read them, or may have
-	CodeConsumerInvalidPartition Code = "consumer_invalid_partition" // no member handles some messages, because they have no valid partition number
+	CodeConsumerInvalidPartition Code = "consumer_invalid_partition" // some messages have no partition number, or a wrong one
+	CodeConsumerUnsafeSettings   Code = "consumer_unsafe_settings"   // a new group with these settings would be refused
 	CodeConsumerStuck            Code = "consumer_stuck"             // a message keeps failing, or its handler hangs
 	CodeConsumerBlocked          Code = "consumer_blocked"           // healthy keys wait behind a stuck key
 	CodeConsumerLagging          Code = "consumer_lagging"           // the oldest unhandled message is more than five minutes old

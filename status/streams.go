@@ -50,10 +50,14 @@ type Stream struct {
 	Lost         uint64    `json:"lost,omitempty"`
 	PossiblyLost uint64    `json:"possibly_lost,omitempty"`
 	LastLoss     time.Time `json:"last_loss,omitzero"`
-	// InvalidPartition counts the messages of a partitioned stream that no member handles, because their partition number is
-	// missing or out of range. It begins at 0 again when they are dismissed. LastInvalidPartition is the latest one's sequence.
+	// InvalidPartition counts the messages of a partitioned stream with a bad partition number: see consume.Stats. It begins
+	// at 0 again when they are dismissed. LastInvalidPartition is the latest one's sequence.
 	InvalidPartition     uint64 `json:"invalid_partition,omitempty"`
 	LastInvalidPartition uint64 `json:"last_invalid_partition_seq,omitempty"`
+	// WrongPartition counts those of them that were handled in another partition than their key's. No member handles the rest.
+	WrongPartition uint64 `json:"wrong_partition,omitempty"`
+	// Warning says why a new group with this group's settings would be refused. Do not trust it as markup.
+	Warning string `json:"warning,omitempty"`
 
 	inOrder         bool // partitions are blocked because of the fabric's level
 	partitions      int  // how many partitions the reports cover; 0 if they do not say
@@ -137,6 +141,7 @@ func (f *Fabric) reporterIsMember(r wire.Report) bool {
 // addReport adds the partitions of one member.
 func (s *Stream) addReport(r wire.Report) {
 	s.Name, s.DeadLetter, s.inOrder = r.Stream, cmp.Or(r.DeadLetter, s.DeadLetter), s.inOrder || r.InOrder
+	s.Warning = cmp.Or(s.Warning, r.Warning)
 	s.partitions += r.Partitions
 	s.Behind += r.Behind
 	s.StuckKeys += r.Keys

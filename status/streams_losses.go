@@ -42,6 +42,7 @@ func (s *Stream) addLosses(audit wire.Audit, dismissal wire.Dismissal) {
 	}
 	if audit.Invalid > dismissal.Invalid {
 		s.InvalidPartition, s.LastInvalidPartition = audit.Invalid-dismissal.Invalid, audit.LastInvalid
+		s.WrongPartition = min(audit.Wrong-min(audit.Wrong, dismissal.Wrong), s.InvalidPartition)
 	}
 	for _, m := range s.memberLosses {
 		if !dismissal.IncludesLoss(m.pid, m.at) {

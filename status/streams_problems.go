@@ -79,6 +79,10 @@ func (f *Fabric) checkActiveStream(s *Stream) {
 		p := Problem{Severity: Critical, Fix: "fix the cause; " + string(e.PID) + " keeps retrying, and its log has the details"}
 		f.addStreamProblem(CodeConsumerFailing, s, p, "has been unable to %s for %s: %s", what, ago(f.Time.Sub(e.Since)), printable(e.Text))
 	}
+	if s.Warning != "" && s.Members > 0 {
+		p := Problem{Severity: Warning, Fix: "a group cannot change its settings, so start a new one if it needs others"}
+		f.addStreamProblem(CodeConsumerUnsafeSettings, s, p, "has unsafe settings: %s", printable(s.Warning))
+	}
 	stuck := f.checkStuckKeys(s, func(k Stuck) bool {
 		return s.Members > 0 && (k.Attempts >= stuckAttempts || k.Crashes > 0 || f.Time.Sub(k.Since) > stuckHandlerTime)
 	})
@@ -108,10 +112,15 @@ func (f *Fabric) checkLosses(s *Stream) {
 	case f.Time.Sub(s.LastLoss) < lossWarningTTL:
 		f.reportLoss(s, "raise the stream's limits, or add members so that the group keeps up; this warning ends an hour after the last loss, or with: "+dismiss)
 	}
-	if s.InvalidPartition > 0 {
+	if s.WrongPartition > 0 {
+		p := Problem{Severity: Warning, Fix: "check the results for their keys, and dismiss this warning: " + dismiss}
+		f.addStreamProblem(CodeConsumerInvalidPartition, s, p, "may handle %s of %s out of order, because the stream's transform now gives their keys another partition number",
+			plural(int(s.WrongPartition), "message", "messages"), advice.Quote(s.Name))
+	}
+	if unhandled := s.InvalidPartition - s.WrongPartition; unhandled > 0 {
 		p := Problem{Severity: Warning, Fix: "fix the stream's transform or the publisher, publish the messages again, and dismiss this warning: " + dismiss}
 		f.addStreamProblem(CodeConsumerInvalidPartition, s, p, "cannot handle %s of %s without a valid partition number; the latest is message %d",
-			plural(int(s.InvalidPartition), "message", "messages"), advice.Quote(s.Name), s.LastInvalidPartition)
+			plural(int(unhandled), "message", "messages"), advice.Quote(s.Name), s.LastInvalidPartition)
 	}
 }
 

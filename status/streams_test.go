@@ -281,3 +281,38 @@ func TestPossibleLossIsAProblem(t *testing.T) {
 		})
 	}
 }
+
+// A transform is added under a running group, so that its key is now the partition number.
+func TestGroupWithUnsafeSettings(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		o := newOrderStream(t, s, jetstream.StreamConfig{})
+		o.consume("a", consume.Config{}, succeed)
+		natstest.UpdateStream(t, o.js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"},
+			SubjectTransform: &jetstream.SubjectTransformConfig{Source: "orders.*", Destination: "orders.{{partition(8,1)}}.{{wildcard(1)}}"}})
+		if _, problems := o.after(3*time.Second, status.CodeConsumerUnsafeSettings); !strings.Contains(problems[0].Text, "the key token to 3") {
+			t.Errorf("the problem is %q, want the right settings in it", problems[0].Text)
+		}
+		natstest.UpdateStream(t, o.js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}})
+		o.after(3 * time.Second)
+	})
+}
+
+// Messages with a wrong partition number are handled, so the warning must not advise publishing them again.
+func TestMessagesWithWrongPartitionNumber(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		o := newOrderStream(t, s, jetstream.StreamConfig{})
+		for _, partitions := range []int{1, 64} {
+			natstest.UpdateStream(t, o.js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}, SubjectTransform: &jetstream.SubjectTransformConfig{
+				Source: "orders.*", Destination: fmt.Sprintf("orders.{{wildcard(1)}}.{{partition(%d,1)}}", partitions),
+			}})
+			o.publish(3)
+		}
+		o.consume("a", consume.Config{PartitionToken: 3}, succeed)
+		got, problems := o.after(12*time.Second, status.CodeConsumerInvalidPartition)
+		if got.WrongPartition != 3 || !strings.Contains(problems[0].Text, "out of order") || strings.Contains(problems[0].Fix, "publish") {
+			t.Errorf("the group is %s, and the problem %s", text(t, got), text(t, problems[0]))
+		}
+		natstest.Must(consume.DismissWarnings(t.Context(), o.members["a"], consume.Config{Group: "bills"}))(t)
+		o.after(time.Second)
+	})
+}

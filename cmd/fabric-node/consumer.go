@@ -72,10 +72,18 @@ func consumerError(a *cli.App, group string, err error) error {
 		return &exit.Error{Code: exit.NotFound, Err: err, Hint: "create the stream again, or delete the group: " + a.Command("consumer delete %s", group)}
 	case errors.Is(err, consume.ErrNoMessage):
 		return &exit.Error{Code: exit.NotFound, Err: err, Hint: "list the stuck and skipped messages: " + a.Command("consumer show %s", group)}
+	case errors.Is(err, consume.ErrUnlisted):
+		return &exit.Error{Code: exit.Failed, Err: err, Hint: unlistedHint(a, group)}
 	case errors.Is(err, consume.ErrPending):
 		return &exit.Error{Code: exit.Timeout, Err: err, Hint: "the request is stored until a member reaches the message; see: " + a.Command("consumer show %s", group)}
 	}
 	return err
+}
+
+// unlistedHint says what to do about skipped messages that a group no longer lists.
+func unlistedHint(a *cli.App, group string) string {
+	return "a dead letter has its sequence in the header Fabric-Sequence, and the log has it in the line \"message skipped\"; retry each with " +
+		a.Command("consumer retry %s SEQUENCE", group) + ", and then run: " + a.Command("consumer dismiss %s", group)
 }
 
 // A consumerRequestObject is the JSON output of consumer skip and consumer retry.
@@ -146,9 +154,10 @@ func newConsumerRetry(a *cli.App) *cobra.Command {
 next attempt at once. A skipped message is redelivered for one attempt, after the later
 messages of its key. If that attempt fails, the message is skipped again.
 
-With --all, redeliver every skipped message that the stream still has, and wait for the
+With --all, redeliver the skipped messages that consumer show lists, and wait for the
 attempts. If you set --timeout and it expires, or the group has no members, the exit code
-is 5. Run the command again for the remaining messages.`,
+is 5. Run the command again for the remaining messages. If the group has skipped older
+messages that it no longer lists, the exit code is 1, and the error says where to find them.`,
 		Example: `  fabric-node consumer retry -k shop ORDERS 112
   fabric-node consumer retry -k shop ORDERS --all`,
 		Args: cli.Exactly(1, 2, "GROUP SEQUENCE|--all"),

@@ -74,6 +74,10 @@ func showConsumer(ctx context.Context, a *cli.App, node *fabric.Node, g consume.
 	field("members", shortList(g.Members))
 	field("behind", backlogText(lag))
 	field("skipped", skippedText(skipped))
+	if lag.UnlistedUpTo > 0 {
+		field("unlisted", fmt.Sprintf("older skipped messages, up to sequence %d", lag.UnlistedUpTo))
+		defer a.Note("the group has skipped more messages than it lists: %s", unlistedHint(a, g.Name))
+	}
 	if len(lag.Partitions) > 0 {
 		summary.WriteString("\n")
 	}

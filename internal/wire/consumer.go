@@ -83,6 +83,9 @@ type Report struct {
 	Lost         uint64    `json:"lost,omitempty"`
 	PossiblyLost uint64    `json:"possibly_lost,omitempty"`
 	LostAt       time.Time `json:"lost_at,omitzero"`
+
+	// Warning says why a new group with this group's settings would be refused. Releases up to 0.4.0 do not write it.
+	Warning string `json:"warning,omitempty"`
 }
 
 // LastAutoSkip returns the last skip that no operator requested, or nil.
@@ -106,13 +109,16 @@ type Audit struct {
 	Seq         uint64    `json:"seq"`
 	Invalid     uint64    `json:"invalid,omitempty"`      // messages without a valid partition number since the group began
 	LastInvalid uint64    `json:"last_invalid,omitempty"` // the sequence of the latest one
+	Wrong       uint64    `json:"wrong,omitempty"`        // those of them whose number is in range, so that they are handled
 }
 
 // A Dismissal records which warnings of a consumer group an operator has dismissed. It repeats values of other records
 // instead of storing its own time, so that no clocks are compared.
 type Dismissal struct {
-	Invalid uint64               `json:"invalid,omitempty"` // Audit.Invalid
-	LostAt  map[string]time.Time `json:"lost_at,omitempty"` // Report.LostAt, by PID
+	Invalid  uint64               `json:"invalid,omitempty"`  // Audit.Invalid
+	LostAt   map[string]time.Time `json:"lost_at,omitempty"`  // Report.LostAt, by PID
+	Wrong    uint64               `json:"wrong,omitempty"`    // Audit.Wrong
+	Unlisted map[int]uint64       `json:"unlisted,omitempty"` // by partition, up to which sequence its list of skipped messages is incomplete
 }
 
 // IncludesLoss reports whether the loss that a member reported at the given time is dismissed.
@@ -122,6 +128,11 @@ func (d Dismissal) IncludesLoss(pid string, at time.Time) bool { return d.LostAt
 func (d Dismissal) Includes(other Dismissal) bool {
 	for pid, at := range other.LostAt {
 		if !d.IncludesLoss(pid, at) {
+			return false
+		}
+	}
+	for part, seq := range other.Unlisted {
+		if d.Unlisted[part] < seq {
 			return false
 		}
 	}
