@@ -1,22 +1,20 @@
 package consume
 
 import (
-	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 	"unicode/utf8"
 
 	"github.com/nats-io/nuid"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -30,28 +28,6 @@ const (
 
 // errReplaced means that somebody has asked to retry a message that was to be skipped, or the reverse. The later request applies.
 var errReplaced = errors.New("a later request for this message asks for the opposite, and has replaced this one: check whether the message is stuck or skipped, and repeat the request if necessary")
-
-// An adminRequest asks the owner of a key to skip or to retry a message. All requests of a group are stored
-// in one record of the bucket. The owner removes a request only when the stored cursor shows that it was
-// carried out, so a request survives moves and crashes.
-type adminRequest struct {
-	ID       string    `json:"id"`
-	Seq      uint64    `json:"seq"`
-	Key      string    `json:"key"`
-	Time     time.Time `json:"time"` // the message's timestamp, because a recreated stream reuses sequences
-	Retry    bool      `json:"retry,omitempty"`
-	KeyHex   string    `json:"hex,omitempty"`   // the exact bytes of the key, if JSON may have changed Key
-	Attempts int       `json:"begun,omitempty"` // attempts that have started, except those that a graceful stop has canceled
-	// Partition is set only for a partitioned stream, where it does not follow from the key.
-	Partition int `json:"partition,omitempty"`
-}
-
-func (req adminRequest) key() string {
-	key, _ := hex.DecodeString(req.KeyHex)
-	return cmp.Or(string(key), req.Key)
-}
-
-func requestsKey(group string) string { return lease.KeyValue(group, "requests") }
 
 // SkipMessage makes a group skip the message with the sequence seq, as if it had used up Config.Attempts.
 // If the message's handler is running, its context is canceled with the cause [ErrSkipped]. That includes
@@ -94,20 +70,20 @@ func RetryMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64
 }
 
 // newAdminRequest returns a request to skip or to retry m.
-func (progress groupProgress) newAdminRequest(m *Message, retry bool) adminRequest {
-	req := adminRequest{ID: nuid.Next(), Seq: m.Sequence, Key: m.Key, Time: m.Time.UTC(), Retry: retry}
+func (progress groupProgress) newAdminRequest(m *Message, retry bool) consumerecord.Request {
+	req := consumerecord.Request{ID: nuid.Next(), Seq: m.Sequence, Key: m.Key, Time: m.Time.UTC(), Retry: retry}
 	if !utf8.ValidString(m.Key) {
 		req.KeyHex, req.Key = hex.EncodeToString([]byte(m.Key)), string([]rune(m.Key)) // Key as it is after JSON
 	}
-	if progress.filter.partitioned() {
-		req.Partition = progress.filter.partitionOf(m, len(progress.cursors))
+	if progress.filter.Partitioned() {
+		req.Partition = partitionOfMessage(progress.filter, m, len(progress.cursors))
 	}
 	return req
 }
 
 // withRequest appends req to list. It replaces an earlier request for the same message.
-func withRequest(list []adminRequest, req adminRequest) []adminRequest {
-	return append(slices.DeleteFunc(list, func(other adminRequest) bool { return other.Seq == req.Seq }), req)
+func withRequest(list []consumerecord.Request, req consumerecord.Request) []consumerecord.Request {
+	return append(slices.DeleteFunc(list, func(other consumerecord.Request) bool { return other.Seq == req.Seq }), req)
 }
 
 // readProgressOfStream is readProgress, and also checks that the group reads cfg.Stream if that is set.
@@ -122,7 +98,7 @@ func readProgressOfStream(ctx context.Context, node *fabric.Node, cfg Config) (p
 
 // submitRequest stores a request, and waits until its owner has removed it or has started its attempt.
 func submitRequest(ctx context.Context, node *fabric.Node, cfg Config, seq uint64, retry bool) error {
-	var req adminRequest
+	var req consumerecord.Request
 	err := retryAdminStep(ctx, node, func() (err error) {
 		req, err = prepareRequest(ctx, node, cfg, seq, retry)
 		return err
@@ -131,8 +107,8 @@ func submitRequest(ctx context.Context, node *fabric.Node, cfg Config, seq uint6
 		return err
 	}
 	// A write may be stored although it fails. Its retry has the same ID, so the owner does not carry out the request twice.
-	err = editRequestsAsAdmin(ctx, node, cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
-		if slices.ContainsFunc(list, func(other adminRequest) bool { return other.ID == req.ID }) {
+	err = editRequestsAsAdmin(ctx, node, cfg.Group, func(list []consumerecord.Request) ([]consumerecord.Request, error) {
+		if slices.ContainsFunc(list, func(other consumerecord.Request) bool { return other.ID == req.ID }) {
 			return list, nil
 		}
 		list = withRequest(list, req)
@@ -146,9 +122,9 @@ func submitRequest(ctx context.Context, node *fabric.Node, cfg Config, seq uint6
 	}
 	for waits := true; waits; {
 		_ = pause.For(ctx, pollInterval) // if ctx is canceled, the next request fails
-		err := editRequestsAsAdmin(ctx, node, cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
+		err := editRequestsAsAdmin(ctx, node, cfg.Group, func(list []consumerecord.Request) ([]consumerecord.Request, error) {
 			var err error
-			waits, err = req.pendingIn(list)
+			waits, err = isPending(req, list)
 			return list, err
 		})
 		if err != nil {
@@ -158,10 +134,10 @@ func submitRequest(ctx context.Context, node *fabric.Node, cfg Config, seq uint6
 	return nil
 }
 
-// pendingIn reports whether list shows that the group has not carried out req yet. A later request for the same message may
+// isPending reports whether list shows that the group has not carried out req yet. A later request for the same message may
 // have replaced req. If that one asks for the same, it counts in place of req; otherwise the error is errReplaced.
-func (req adminRequest) pendingIn(list []adminRequest) (bool, error) {
-	i := slices.IndexFunc(list, func(other adminRequest) bool { return other.Seq == req.Seq })
+func isPending(req consumerecord.Request, list []consumerecord.Request) (bool, error) {
+	i := slices.IndexFunc(list, func(other consumerecord.Request) bool { return other.Seq == req.Seq })
 	if i < 0 {
 		return false, nil
 	}
@@ -184,7 +160,7 @@ func pendingIfInterrupted(ctx context.Context, err error) error {
 }
 
 // prepareRequest returns the request to skip or to retry a message, or ErrNoMessage if the group could not carry it out.
-func prepareRequest(ctx context.Context, node *fabric.Node, cfg Config, seq uint64, retry bool) (req adminRequest, err error) {
+func prepareRequest(ctx context.Context, node *fabric.Node, cfg Config, seq uint64, retry bool) (req consumerecord.Request, err error) {
 	progress, done, err := readProgressOfStream(ctx, node, cfg)
 	if err != nil {
 		return req, err
@@ -200,19 +176,19 @@ func prepareRequest(ctx context.Context, node *fabric.Node, cfg Config, seq uint
 	if m == nil {
 		return req, fmt.Errorf("%w: stream %s does not have it", ErrNoMessage, progress.name)
 	}
-	part := progress.filter.partitionOf(m, len(progress.cursors))
+	part := partitionOfMessage(progress.filter, m, len(progress.cursors))
 	if part == noPartition {
 		return req, fmt.Errorf("%w: the group reads %v, which excludes subject %q", ErrNoMessage, progress.filter, truncate(m.Subject, maxFailureBytes))
 	}
 	req = progress.newAdminRequest(m, retry)
 	switch cur := &progress.cursors[part]; {
-	case !cur.covers(req.key(), seq):
+	case !cur.Covers(req.ExactKey(), seq):
 	case !retry:
 		if retried, err := hasRetryRequest(ctx, node, cfg.Group, seq); retried || err != nil {
 			return req, err // req replaces that request, and cancels its attempt
 		}
 		return req, fmt.Errorf("%w: the group is past it", ErrNoMessage)
-	case !cur.skipped().mayContain(seq):
+	case !cur.SkippedMessages().MayContain(seq):
 		return req, fmt.Errorf("%w: the group has handled it successfully, and only a stuck or skipped message can be retried", ErrNoMessage)
 	}
 	return req, nil
@@ -220,25 +196,23 @@ func prepareRequest(ctx context.Context, node *fabric.Node, cfg Config, seq uint
 
 // hasRetryRequest reports whether a request to retry a message is outstanding.
 func hasRetryRequest(ctx context.Context, node *fabric.Node, group string, seq uint64) (found bool, err error) {
-	err = editRequests(ctx, inside.Host(node).Session.Bucket(), group, func(list []adminRequest) ([]adminRequest, error) {
-		found = slices.ContainsFunc(list, func(req adminRequest) bool { return req.Retry && req.Seq == seq })
+	err = editRequests(ctx, inside.Host(node).Session.Bucket(), group, func(list []consumerecord.Request) ([]consumerecord.Request, error) {
+		found = slices.ContainsFunc(list, func(req consumerecord.Request) bool { return req.Retry && req.Seq == seq })
 		return list, nil
 	})
 	return found, err
 }
 
 // editRequestsAsAdmin is editRequests as a step of an administrative call.
-func editRequestsAsAdmin(ctx context.Context, node *fabric.Node, group string, f func([]adminRequest) ([]adminRequest, error)) error {
+func editRequestsAsAdmin(ctx context.Context, node *fabric.Node, group string, f func([]consumerecord.Request) ([]consumerecord.Request, error)) error {
 	return retryAdminStep(ctx, node, func() error { return editRequests(ctx, inside.Host(node).Session.Bucket(), group, f) })
 }
 
 // editRequests replaces the requests of a group by the result of f, with compare-and-set. It may call f
 // several times.
-func editRequests(ctx context.Context, b *kv.Bucket, group string, f func([]adminRequest) ([]adminRequest, error)) error {
-	return updateRecord(ctx, b, requestsKey(group), 0, func(old []byte) ([]byte, error) {
-		var list []adminRequest
-		_ = json.Unmarshal(old, &list) // a missing record is an empty list
-		list, err := f(list)
+func editRequests(ctx context.Context, b *kv.Bucket, group string, f func([]consumerecord.Request) ([]consumerecord.Request, error)) error {
+	return updateRecord(ctx, b, consumerecord.RequestsKey(group), 0, func(old []byte) ([]byte, error) {
+		list, err := f(consumerecord.ParseRequests(old))
 		if err != nil || len(list) == 0 {
 			return nil, err
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -23,7 +24,7 @@ func (b *fixture) retry(w *testMember, seq uint64) {
 
 // A skipped message is asked for, and its partition moves before its attempt has ended. The next owner makes the attempt.
 // The output is stored once, also if the former owner has stored it, and could not remove the request.
-func TestRetryMoves(t *testing.T) {
+func TestRetryIsRepeatedAfterMove(t *testing.T) {
 	for _, when := range []string{"its key is busy", "its handler runs", "it cannot be read", "its member is cut off", "its output is stored"} {
 		t.Run(when, func(t *testing.T) {
 			if when != "its key is busy" {
@@ -79,14 +80,14 @@ func moveRetry(t *testing.T, b *fixture, when string) {
 	})
 	time.Sleep(2 * c.node.Lease())
 	b.checkBills(b.sent)
-	if e, err := c.bucket.Get(t.Context(), requestsKey("g")); err != nil || e.Value != nil {
+	if e, err := c.bucket.Get(t.Context(), consumerecord.RequestsKey("g")); err != nil || e.Value != nil {
 		t.Errorf("the requests are %s, %v, want none", e.Value, err)
 	}
 	c.stop()
 }
 
 // A message that comes back and ends its process is given up again.
-func TestRetryThatKills(t *testing.T) {
+func TestCrashingRedeliveryIsSkippedAgain(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.skipFirst("ada")
 		b.retry(&testMember{node: b.node("asks")}, 1)
@@ -120,7 +121,7 @@ func (b *fixture) skippedBefore(h Handler, others ...string) *testMember {
 }
 
 // The message of a request cannot be read. The member rests between its attempts, and its end does not wait for a rest.
-func TestRetryBacksOff(t *testing.T) {
+func TestUnreadableRedeliveryBacksOff(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		var reads atomic.Int32
 		w := b.skippedBefore(nil)
@@ -174,7 +175,7 @@ func TestRetryWhileTheWatchLags(t *testing.T) {
 		w := b.skippedBefore(func(context.Context, *Message) error { calls.Add(1); time.Sleep(time.Second); return ErrLost })
 		b.retry(w, 1)
 		w.mu.Lock()
-		w.admin.requests = []adminRequest{{ID: "former", Seq: 1, Key: "ada", Retry: true}}
+		w.admin.requests = []consumerecord.Request{{ID: "former", Seq: 1, Key: "ada", Retry: true}}
 		w.mu.Unlock()
 		time.Sleep(3 * time.Second)
 		if w.stop(); calls.Load() != 1 {
@@ -188,7 +189,7 @@ func TestTwoRetriesWhileTheWatchLags(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		var calls [3]atomic.Int32
 		other := "a"
-		for partitionOf(other, defaultPartitions) != partitionOf("ada", defaultPartitions) {
+		for partitionOf(other, consumerecord.DefaultPartitions) != partitionOf("ada", consumerecord.DefaultPartitions) {
 			other = nuid.Next()
 		}
 		w := b.skippedBefore(func(_ context.Context, m *Message) error {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -38,7 +39,7 @@ func ListSkipped(ctx context.Context, node *fabric.Node, cfg Config) (seqs []uin
 // Up to 50 requests then remain with the group; call RetrySkipped again for the other messages. If the group has skipped
 // older messages that it no longer lists, RetrySkipped retries the listed ones, and the error then wraps [ErrUnlisted].
 func RetrySkipped(ctx context.Context, node *fabric.Node, cfg Config) (retried int, err error) {
-	var requests []adminRequest
+	var requests []consumerecord.Request
 	var unlistedUpTo uint64
 	err = retryAdminStep(ctx, node, func() error {
 		progress, done, err := readProgressOfStream(ctx, node, cfg)
@@ -65,7 +66,7 @@ func RetrySkipped(ctx context.Context, node *fabric.Node, cfg Config) (retried i
 func (progress groupProgress) skipped() []uint64 {
 	seqs := []uint64{}
 	for i := range progress.cursors {
-		seqs = append(seqs, progress.cursors[i].skipped().Seqs...)
+		seqs = append(seqs, progress.cursors[i].SkippedMessages().Seqs...)
 	}
 	slices.Sort(seqs)
 	return seqs
@@ -73,10 +74,10 @@ func (progress groupProgress) skipped() []uint64 {
 
 // requestsForSkipped returns a retry request for each skipped message that is still in the stream. One consumer reads the
 // headers of all messages that are close to each other.
-func (progress groupProgress) requestsForSkipped(ctx context.Context) (requests []adminRequest, err error) {
+func (progress groupProgress) requestsForSkipped(ctx context.Context) (requests []consumerecord.Request, err error) {
 	for seqs := progress.skipped(); len(seqs) > 0; {
 		before := len(seqs)
-		err := progress.readHeaders(ctx, seqs[0]-1, progress.filter.subjects(), progress.keyToken, true, func(m *Message, _ uint64) bool {
+		err := progress.readHeaders(ctx, seqs[0]-1, progress.filter.AllSubjects(), progress.keyToken, true, func(m *Message, _ uint64) bool {
 			for ; len(seqs) > 0 && seqs[0] <= m.Sequence; seqs = seqs[1:] {
 				if seqs[0] == m.Sequence {
 					requests = append(requests, progress.newAdminRequest(m, true))
@@ -93,22 +94,22 @@ func (progress groupProgress) requestsForSkipped(ctx context.Context) (requests 
 
 // submitInOrder feeds requests to a group, and waits until it has removed them all. It keeps one request per key outstanding,
 // which preserves the order within a key, and uses only half of maxRequests, which leaves room for other operators.
-func submitInOrder(ctx context.Context, node *fabric.Node, group string, queued []adminRequest) (finished int, err error) {
+func submitInOrder(ctx context.Context, node *fabric.Node, group string, queued []consumerecord.Request) (finished int, err error) {
 	ours, submitted := map[string]bool{}, map[string]bool{} // by ID
 	for _, req := range queued {
 		ours[req.ID] = true
 	}
 	for {
-		var added []adminRequest
+		var added []consumerecord.Request
 		outstanding := 0
-		err := editRequestsAsAdmin(ctx, node, group, func(list []adminRequest) ([]adminRequest, error) {
+		err := editRequestsAsAdmin(ctx, node, group, func(list []consumerecord.Request) ([]consumerecord.Request, error) {
 			added, outstanding = nil, 0
 			busyKeys := map[string]bool{}
 			for _, req := range list {
 				if !ours[req.ID] {
 					continue
 				}
-				busyKeys[req.key()] = true
+				busyKeys[req.ExactKey()] = true
 				if submitted[req.ID] {
 					outstanding++
 				} else { // an earlier write has stored it, although that write got no reply
@@ -119,8 +120,8 @@ func submitInOrder(ctx context.Context, node *fabric.Node, group string, queued 
 				if len(list) >= maxRequests/2 {
 					break
 				}
-				if !busyKeys[req.key()] {
-					busyKeys[req.key()] = true
+				if !busyKeys[req.ExactKey()] {
+					busyKeys[req.ExactKey()] = true
 					list, added = withRequest(list, req), append(added, req)
 				}
 			}
@@ -133,7 +134,7 @@ func submitInOrder(ctx context.Context, node *fabric.Node, group string, queued 
 		for _, req := range added {
 			submitted[req.ID] = true
 		}
-		queued = slices.DeleteFunc(queued, func(req adminRequest) bool { return submitted[req.ID] })
+		queued = slices.DeleteFunc(queued, func(req consumerecord.Request) bool { return submitted[req.ID] })
 		if len(queued)+len(added)+outstanding == 0 {
 			return finished, nil
 		}

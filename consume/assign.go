@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 )
 
 // reloadDelay is the delay before a failed read is retried.
@@ -37,7 +39,7 @@ func (c *Consumer) removePartition(part int) *partition {
 	if p.running == 0 {
 		close(p.drained)
 	}
-	p.metadata.streamTail = c.tail
+	p.metadata.StreamTail = c.tail
 	return p
 }
 
@@ -62,7 +64,7 @@ func (c *Consumer) startPartitions(loads []*cursorLoad, info *jetstream.StreamIn
 	var pending []*keyQueue
 	for _, load := range loads {
 		p := c.resumePartition(load, info)
-		if p.highestStarted < load.cursor.upto() {
+		if p.highestStarted < load.cursor.Position() {
 			movedBack++
 		}
 		pending = slices.AppendSeq(pending, maps.Values(p.keys))
@@ -79,19 +81,19 @@ func (c *Consumer) startPartitions(loads []*cursorLoad, info *jetstream.StreamIn
 // resumePartition adds a partition to the scheduler, at its loaded cursor. The caller holds c.mu.
 func (c *Consumer) resumePartition(load *cursorLoad, info *jetstream.StreamInfo) *partition {
 	cur, end := load.cursor, min(info.State.LastSeq, load.intactUpTo)
-	cur.rebase(info, c.start)
+	cur.Rebase(info, c.start)
 	was := cur
-	cur.setPosition(min(cur.upto(), end), cur.Pending)
+	cur.SetPosition(min(cur.Position(), end), cur.Pending)
 	if cur.Last > c.tail.Last && cur.Last <= end {
-		c.tail = cur.streamTail
+		c.tail = cur.StreamTail
 	}
-	c.trim.notePosition(cur.upto())
-	p := c.sched.addPartition(load.part, cur.upto(), cur.Pending)
-	p.metadata = cursor{Created: cur.Created, streamTail: cur.streamTail, Skips: cur.Skips, Skip: cur.Skip, Retried: cur.Retried}
-	p.drained, p.saveSem, p.outputCursorSeq, p.committedSeq, p.lastSaved = make(chan struct{}), make(chan struct{}, 1), load.outputCursorSeq, cur.upto(), &was
+	c.trim.notePosition(cur.Position())
+	p := c.sched.addPartition(load.part, cur.Position(), cur.Pending)
+	p.metadata = consumerecord.Cursor{Created: cur.Created, StreamTail: cur.StreamTail, Skips: cur.Skips, Skip: cur.Skip, Retried: cur.Retried}
+	p.drained, p.saveSem, p.outputCursorSeq, p.committedSeq, p.lastSaved = make(chan struct{}), make(chan struct{}, 1), load.outputCursorSeq, cur.Position(), &was
 	p.token, p.redeliverAfter, p.skips = load.token, map[uint64]time.Time{}, newSkipTracker(cur, len(c.sched.partitions))
-	if cur.sealed {
-		p.sealSeq = cur.upto()
+	if cur.Sealed {
+		p.sealSeq = cur.Position()
 	}
 	p.inherit(cur, info.State.LastSeq, len(c.sched.partitions), c.cfg.Attempts)
 	if cur.Busy && !cur.Recovering {
@@ -102,19 +104,19 @@ func (c *Consumer) resumePartition(load *cursorLoad, info *jetstream.StreamInfo)
 			k.Since = cmp.Or(k.Since, time.Now())
 		}
 		p.keys[k.Key].attemptState = attemptState{firstAttemptAt: k.Since, failure: k.Failure, msgTime: k.MsgTime, straggler: k.Straggler}
-		if backoff := c.inheritedBackoff(k.keyStatus); backoff > 0 {
+		if backoff := c.inheritedBackoff(k.KeyStatus); backoff > 0 {
 			c.startBackoff(p.keys[k.Key], backoff)
 		}
 	}
-	p.committed.Retried, p.committed.isDelta = cur.Retried, load.cursor.isDelta
-	p.committed.setPosition(was.upto(), was.Pending)
+	p.committed.Retried, p.committed.IsDelta = cur.Retried, load.cursor.IsDelta
+	p.committed.SetPosition(was.Position(), was.Pending)
 	for i := range p.committed.Pending {
-		p.committed.Pending[i].keyStatus = keyStatus{}
+		p.committed.Pending[i].KeyStatus = consumerecord.KeyStatus{}
 	}
 	// Save the cursor soon if the stored one is missing or wrong. A first cursor shows others what the
 	// group consumes. A cursor beyond the end of the stream would make the next owner skip messages once
 	// the stream has grown. ReadLag overcounts from a cursor that is behind the output stream's.
-	if cur.PID == "" || cur.upto() < was.upto() || load.bucketBehind || len(cur.SkipChanges) > 0 || !cur.Created.Equal(load.cursor.Created) {
+	if cur.PID == "" || cur.Position() < was.Position() || load.bucketBehind || len(cur.SkipChanges) > 0 || !cur.Created.Equal(load.cursor.Created) {
 		p.lastSaved, p.dirty = nil, true
 	}
 	return p
@@ -122,7 +124,7 @@ func (c *Consumer) resumePartition(load *cursorLoad, info *jetstream.StreamInfo)
 
 // inheritedBackoff returns how long a pending key of a loaded cursor must still wait. Without that wait, every move or
 // restart would cost its message an attempt.
-func (c *Consumer) inheritedBackoff(k keyStatus) time.Duration {
+func (c *Consumer) inheritedBackoff(k consumerecord.KeyStatus) time.Duration {
 	if k.BackoffLeftMS <= 0 && k.Failures > 0 { // an earlier release has stored the cursor
 		return c.cfg.backoff(k.Failures)
 	}

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 )
 
 // attemptMessage makes one attempt at the message of a work item: it reads the message if it is not in
@@ -153,7 +155,7 @@ func (c *Consumer) callHandler(ctx context.Context, item workItem, m *Message, p
 		item.queue.partition.addSuspect(item.queue.inflight)
 	}
 	suspected := item.queue.besideSlow || item.queue.inflight.MaybeEarlier
-	item.queue.cancel, item.queue.inflight, item.queue.calledAt = nil, inflightMsg{}, time.Time{}
+	item.queue.cancel, item.queue.inflight, item.queue.calledAt = nil, consumerecord.InflightMsg{}, time.Time{}
 	c.mu.Unlock()
 	if suspected { // the next message may crash the process, and the stored cursor must not blame this one
 		c.saveInflight(item.queue.partition, false)
@@ -195,7 +197,7 @@ func (c *Consumer) skipMessage(m *Message, why error) workResult {
 		c.cfg.OnSkip(m, why)
 	}
 	m.outputs = nil
-	return workResult{disposition: finished, msg: m, skip: &Skip{
+	return workResult{disposition: finished, msg: m, skip: &consumerecord.Skip{
 		Sequence: m.Sequence, Subject: m.Subject, Failure: failure, Attempts: m.Attempt, Time: time.Now().UTC(), Requested: errors.Is(why, ErrSkipped),
 	}}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/balance"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 )
 
 // maxIdleCursorLag is how many sequences the stored cursor of a partition without messages may fall behind.
@@ -97,7 +98,7 @@ func (c *Consumer) saveCursorNow(ctx context.Context, p *partition) error {
 	c.mu.Lock()
 	p.savesStarted++
 	cur, skipChanges := c.bucketCursor(p), len(p.skips.unsaved)
-	done := p.lastSaved != nil && cur.equal(*p.lastSaved) || p.replaced || p.released || !cur.Created.Equal(c.streamCreated)
+	done := p.lastSaved != nil && cur.Equal(*p.lastSaved) || p.replaced || p.released || !cur.Created.Equal(c.streamCreated)
 	p.dirty = len(p.uncommitted) > 0 || p.running > 0
 	c.mu.Unlock()
 	if done {
@@ -107,7 +108,7 @@ func (c *Consumer) saveCursorNow(ctx context.Context, p *partition) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err == nil {
-		p.savedSeq, p.lastSaved = cur.upto(), &cur
+		p.savedSeq, p.lastSaved = cur.Position(), &cur
 		p.lastGoodSave = p.savesStarted
 		p.skips.markSaved(skipChanges)
 		return nil
@@ -120,39 +121,39 @@ func (c *Consumer) saveCursorNow(ctx context.Context, p *partition) error {
 }
 
 // writeCursor stores the cursor of a partition, if the member still has the partition under token.
-func (c *Consumer) writeCursor(ctx context.Context, part int, token uint64, cur cursor) error {
+func (c *Consumer) writeCursor(ctx context.Context, part int, token uint64, cur consumerecord.Cursor) error {
 	data, err := json.Marshal(c.sealForBucket(cur))
 	if err != nil {
 		return err
 	}
-	return c.group.PutWithToken(ctx, part, token, cursorKey(part), data)
+	return c.group.PutWithToken(ctx, part, token, consumerecord.CursorName(part), data)
 }
 
 // bucketCursor returns the cursor of a partition as the bucket stores it. The caller holds c.mu.
-func (c *Consumer) bucketCursor(p *partition) cursor {
+func (c *Consumer) bucketCursor(p *partition) consumerecord.Cursor {
 	cur := c.stampCursor(p, p.cursorAt(p.handledUpTo(), nil))
 	// With an output, the cursor in the output stream is authoritative. This one is a fallback for when
 	// that is gone, so it must not be ahead.
 	if c.output.enabled() {
-		cur.setPosition(min(cur.upto(), p.committed.upto()), p.committed.Pending) // committed may refer to the stream before a truncation
+		cur.SetPosition(min(cur.Position(), p.committed.Position()), p.committed.Pending) // committed may refer to the stream before a truncation
 		cur.Retried = p.committed.Retried
 	}
 	cur.Skipped = p.skips.toStore(cur.Skips)
 	now := time.Now()
 	for i, k := range cur.Pending {
 		if q := p.keys[k.Key]; q != nil && q.firstSeq() == k.Seqs[0] {
-			cur.Pending[i].keyStatus = q.status(cur.Upto, now)
+			cur.Pending[i].KeyStatus = q.status(cur.Upto, now)
 			cur.Blocked = cur.Blocked || p.pendingWeight >= c.sched.maxPendingKeys && q.stuck(now)
 		}
 	}
-	cur.StuckRedeliveries = c.stuckRedeliveries(p, cur.upto(), now)
+	cur.StuckRedeliveries = c.stuckRedeliveries(p, cur.Position(), now)
 	cur.Busy, cur.Inflight = p.handlerStarted && (!p.removed || p.running > 0), p.inflightMsgs(cur.Seq)
 	cur.Recovering = cur.Busy && cur.Seq < p.trackUpTo
 	return cur
 }
 
 // stuckRedeliveries returns the keys of a partition that a redelivery blocks. The caller holds c.mu.
-func (c *Consumer) stuckRedeliveries(p *partition, upto uint64, now time.Time) (list []Stuck) {
+func (c *Consumer) stuckRedeliveries(p *partition, upto uint64, now time.Time) (list []consumerecord.Stuck) {
 	if !c.admin.hasRequests() { // every redelivery has a request, and the list of running keys may be long
 		return nil
 	}
@@ -166,19 +167,19 @@ func (c *Consumer) stuckRedeliveries(p *partition, upto uint64, now time.Time) (
 
 // stampCursor adds to a cursor the group's settings, this member's PID and the stream's tail. The caller
 // holds c.mu.
-func (c *Consumer) stampCursor(p *partition, cur cursor) cursor {
-	cur.Stream, cur.KeyToken, cur.PID = cursorStream(c.cfg.Stream, c.start.Filter), c.cfg.KeyToken, c.node.PID()
-	if c.start.Partitions != legacyPartitions {
+func (c *Consumer) stampCursor(p *partition, cur consumerecord.Cursor) consumerecord.Cursor {
+	cur.Stream, cur.KeyToken, cur.PID = consumerecord.CursorStream(c.cfg.Stream, c.start.Filter), c.cfg.KeyToken, string(c.node.PID())
+	if c.start.Partitions != consumerecord.LegacyPartitions {
 		cur.Partitions = c.start.Partitions
 	}
 	if !p.removed {
-		cur.streamTail = c.tail
+		cur.StreamTail = c.tail
 	}
 	return cur
 }
 
 // cursorAfter returns the cursor that is true once the first n uncommitted messages are committed.
-func (p *partition) cursorAfter(n int) cursor {
+func (p *partition) cursorAfter(n int) consumerecord.Cursor {
 	if n == len(p.uncommitted) && !p.replaced {
 		return p.cursorAt(p.handledUpTo(), nil)
 	}
@@ -191,10 +192,10 @@ func (p *partition) cursorAfter(n int) cursor {
 
 // cursorAt returns a cursor at upto in which the messages in except count as unhandled. They must be the
 // latest handled messages of their keys.
-func (p *partition) cursorAt(upto uint64, except []handledMsg) cursor {
-	var pending []pendingKey
+func (p *partition) cursorAt(upto uint64, except []handledMsg) consumerecord.Cursor {
+	var pending []consumerecord.PendingKey
 	indexOf := map[string]int{}
-	add := func(k pendingKey) {
+	add := func(k consumerecord.PendingKey) {
 		i, ok := indexOf[k.Key]
 		if !ok {
 			indexOf[k.Key], pending = len(pending), append(pending, k)
@@ -211,13 +212,13 @@ func (p *partition) cursorAt(upto uint64, except []handledMsg) cursor {
 		if h.requestID != "" {
 			cur.Retried = slices.DeleteFunc(slices.Clone(cur.Retried), func(id string) bool { return id == h.requestID })
 		} else if h.seq <= upto {
-			add(pendingKey{Key: h.key, Seqs: []uint64{h.seq}})
+			add(consumerecord.PendingKey{Key: h.key, Seqs: []uint64{h.seq}})
 		}
 	}
 	for _, q := range p.pendingQueues(upto) {
 		seqs, more := q.firstSeqs(upto, minQueuedSeqs)
-		add(pendingKey{Key: q.key, Seqs: seqs, More: more, Straggler: q.straggler})
+		add(consumerecord.PendingKey{Key: q.key, Seqs: seqs, More: more, Straggler: q.straggler})
 	}
-	cur.setPosition(upto, pending)
+	cur.SetPosition(upto, pending)
 	return cur
 }

@@ -4,12 +4,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
 )
 
 // levelPendingKeys is the format level from which members understand pending keys, stragglers and
-// defaultPartitions. Release 0.2.0 has level 2. This file has what the groups need that can still have
-// members of that release: those with legacyPartitions.
+// DefaultPartitions. Release 0.2.0 has level 2. This file has what the groups need that can still have
+// members of that release: those with LegacyPartitions.
 const levelPendingKeys = 3
 
 // raiseLevelHint tells the operator how to raise a fabric to levelPendingKeys.
@@ -21,7 +22,7 @@ func (c *Consumer) recordLevel() int { return max(c.bucket.Level(), c.start.Leve
 
 // hasLegacyMember reports whether the group has a member of release 0.2.0.
 func (c *Consumer) hasLegacyMember() bool {
-	return c.start.Partitions == legacyPartitions && c.hasMemberBelow(levelPendingKeys) // other groups refuse it
+	return c.start.Partitions == consumerecord.LegacyPartitions && c.hasMemberBelow(levelPendingKeys) // other groups refuse it
 }
 
 // hasMemberBelow reports whether a member of the group speaks only a lower format level.
@@ -54,28 +55,15 @@ func (c *Consumer) allowsStragglers() bool {
 	return c.recordLevel() >= levelPendingKeys && !c.hasLegacyMember()
 }
 
-// sealSuffix is appended to the stream's name in a cursor that release 0.2.0 would misread. That release
-// takes a sealed cursor for one of another stream, and exits with ErrMismatch.
-const sealSuffix = " (level 3)"
-
-// withSeal seals a cursor if it names a straggler, or if a message after Seq has committed outputs. ahead
-// is the newest message with committed outputs.
-func (cur cursor) withSeal(ahead uint64) cursor {
-	if ahead > cur.Seq || slices.ContainsFunc(cur.Pending, func(k pendingKey) bool { return k.Straggler != nil }) {
-		cur.Stream += sealSuffix
-	}
-	return cur
-}
-
-// sealForBucket returns a cursor as the bucket stores it. Release 0.2.0 assumes legacyPartitions and would
+// sealForBucket returns a cursor as the bucket stores it. Release 0.2.0 assumes LegacyPartitions and would
 // misread every cursor of a group with another number, so these are sealed for as long as the fabric allows
 // that release.
-func (c *Consumer) sealForBucket(cur cursor) cursor {
-	if c.start.Partitions != legacyPartitions && c.bucket.Level() < levelPendingKeys {
-		cur.Stream += sealSuffix
+func (c *Consumer) sealForBucket(cur consumerecord.Cursor) consumerecord.Cursor {
+	if c.start.Partitions != consumerecord.LegacyPartitions && c.bucket.Level() < levelPendingKeys {
+		cur.Stream += consumerecord.SealSuffix
 		return cur
 	}
-	return cur.withSeal(0) // the cursor in the output stream accounts for the outputs
+	return cur.WithSeal(0) // the cursor in the output stream accounts for the outputs
 }
 
 // awaitHandlersBeforeMove waits for the running handlers of partitions that cannot move with stragglers.

@@ -10,9 +10,9 @@ import (
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -21,7 +21,7 @@ func (b *fixture) beginAsOld() {
 	b.t.Helper()
 	const record = `{"stream":"ORDERS","created":"2026-01-01T00:00:00Z","key_token":2,"seq":111,"pid":"a"}`
 	bucket := inside.Host(b.node("old")).Session.Bucket()
-	natstest.Must(bucket.Put(b.t.Context(), kv.Write{Key: lease.KeyValue("g", cursorKey(0)), Value: []byte(record)}))(b.t)
+	natstest.Must(bucket.Put(b.t.Context(), kv.Write{Key: consumerecord.CursorKey("g", 0), Value: []byte(record)}))(b.t)
 }
 
 // beginAtLevel2 stores the start record that release 0.3.0 writes on a fabric of level 2.
@@ -29,7 +29,7 @@ func (b *fixture) beginAtLevel2() {
 	b.t.Helper()
 	b.level = 2
 	bucket := inside.Host(b.node("old")).Session.Bucket()
-	natstest.Must(bucket.Put(b.t.Context(), kv.Write{Key: lease.KeyValue("g", "start"), Value: []byte(`{"partitions":1024,"level":3}`)}))(b.t)
+	natstest.Must(bucket.Put(b.t.Context(), kv.Write{Key: consumerecord.StartKey("g"), Value: []byte(`{"partitions":1024,"level":3}`)}))(b.t)
 }
 
 // A new group has 64 partitions on a fabric of level 2, too. It refuses a member that asks for 1024, as release 0.2.0 does,
@@ -39,16 +39,16 @@ func TestNewGroupRefusesOldRelease(t *testing.T) {
 		b.level = 2
 		a := b.join("a", Config{}, nil)
 		_, err := balance.Join(natstest.Within(t, time.Minute), b.node("old"), balance.Config{
-			Group: "g", Partitions: legacyPartitions, Mode: balance.StrictIndex, NotReady: true, OnRevoke: func(context.Context, []int) {},
+			Group: "g", Partitions: consumerecord.LegacyPartitions, Mode: balance.StrictIndex, NotReady: true, OnRevoke: func(context.Context, []int) {},
 		})
 		if !errors.Is(err, balance.ErrMismatch) {
-			t.Errorf("Join with %d partitions = %v, want ErrMismatch", legacyPartitions, err)
+			t.Errorf("Join with %d partitions = %v, want ErrMismatch", consumerecord.LegacyPartitions, err)
 		}
 		b.publish(10, 10)
 		b.await(10)
 		time.Sleep(2 * DefaultSaveEvery)
-		e := natstest.Must(a.bucket.Get(t.Context(), lease.KeyValue("g", cursorKey(0))))(t)
-		if cur, _ := parseCursor(e.Value); cur.Partitions != defaultPartitions || !cur.sealed || b.lag(a).Behind != 0 {
+		e := natstest.Must(a.bucket.Get(t.Context(), consumerecord.CursorKey("g", 0)))(t)
+		if cur, _ := consumerecord.ParseCursor(e.Value); cur.Partitions != consumerecord.DefaultPartitions || !cur.Sealed || b.lag(a).Behind != 0 {
 			t.Errorf("the cursor is %s, and ReadLag = %+v", e.Value, b.lag(a))
 		}
 	})
@@ -56,7 +56,7 @@ func TestNewGroupRefusesOldRelease(t *testing.T) {
 
 // Release 0.2.0 can come back to a group that it has begun. So with an output, the neighbours of a stuck key wait until the
 // level is raised.
-func TestOldGroupWaits(t *testing.T) {
+func TestLegacyGroupWithOutputKeepsStreamOrder(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		keys := keysOfOnePartition(2)
 		b.level = 2
@@ -87,7 +87,7 @@ func (b *fixture) oldReads(w *testMember) bool {
 
 // In a group that release 0.3.0 has begun, neighbours pass a stuck key at level 2, too. Release 0.2.0 cannot read the record
 // until the key has caught up, whoever stores the record.
-func TestSeal(t *testing.T) {
+func TestCursorWithPendingKeysIsSealed(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		keys := keysOfOnePartition(2)
 		b.beginAtLevel2()
@@ -120,7 +120,7 @@ func TestSeal(t *testing.T) {
 }
 
 // A new group needs no request for each partition before its first message.
-func TestRequestsOfAStart(t *testing.T) {
+func TestNewGroupStartsWithFewRequests(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		nc := b.s.Connect()
 		b.send("ada")
@@ -140,7 +140,7 @@ func TestRequestsOfAStart(t *testing.T) {
 }
 
 // Many partitions move, and few have had messages. A partition costs one write for its fence, and one for its cursor.
-func TestWritesOfAMove(t *testing.T) {
+func TestMoveCostsTwoWritesPerPartition(t *testing.T) {
 	natstest.Slow(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.beginAtLevel2()
@@ -157,15 +157,15 @@ func TestWritesOfAMove(t *testing.T) {
 		before := writes()
 		a.stop()
 		n := writes() - before
-		if t.Log(n, "writes"); n > legacyPartitions+100 {
-			t.Errorf("half of %d partitions have moved with %d writes", legacyPartitions, n)
+		if t.Log(n, "writes"); n > consumerecord.LegacyPartitions+100 {
+			t.Errorf("half of %d partitions have moved with %d writes", consumerecord.LegacyPartitions, n)
 		}
 		b.noRepeats()
 	})
 }
 
 // Handled messages are purged after an orderly stop. The next member does not count them as lost.
-func TestHandledIsNotLost(t *testing.T) {
+func TestPurgedHandledMessagesAreNotCountedAsLost(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(1, 1)
 		a := b.join("a", Config{}, nil)
@@ -181,19 +181,4 @@ func TestHandledIsNotLost(t *testing.T) {
 			t.Errorf("Lost = %d, want 0", a.Stats().Lost)
 		}
 	})
-}
-
-// Records of release 0.2.0 are read as they were meant.
-func TestOldRecords(t *testing.T) {
-	for _, text := range []string{
-		`{"stream":"ORDERS","created":"2026-01-01T00:00:00Z","key_token":2,"seq":111,"pid":"a"}`,
-		`{"stream":"ORDERS","created":"2026-01-01T00:00:00Z","key_token":2,"seq":111,"pid":"a","last":120,"last_at":"2026-01-02T00:00:00Z","skips":1,"skip":{"seq":5,"subject":"orders.a","failure":"no"}}`,
-	} {
-		if cur, ok := parseCursor([]byte(text)); !ok || !cur.covers("a", 111) || cur.covers("a", 112) || cur.partitions() != 1024 || cur.Busy {
-			t.Errorf("parseCursor(%s) = %+v, %v", text, cur, ok)
-		}
-	}
-	if _, ok := parseCursor([]byte(`{"stream":"ORDERS","seq":1,"upto":9,"open":[{"key":"a","seqs":[]}]}`)); ok {
-		t.Error("an open key without messages is accepted")
-	}
 }

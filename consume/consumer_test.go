@@ -8,9 +8,11 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 )
 
-func TestConsume(t *testing.T) {
+func TestMembersHandleEachKeyInOrder(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(100, 7)
 		a := b.join("a", Config{}, nil)
@@ -21,7 +23,7 @@ func TestConsume(t *testing.T) {
 		b.publish(200, 30)
 		b.await(400)
 		for _, key := range []string{"", "a", "12", "Größe", "orders.5.new"} {
-			if got, want := partitionOf(key, defaultPartitions), c.group.Partitions().Of(key); got != want {
+			if got, want := partitionOf(key, consumerecord.DefaultPartitions), c.group.Partitions().Of(key); got != want {
 				t.Errorf("partOf(%q) = %d, want %d as in package balance", key, got, want)
 			}
 		}
@@ -36,7 +38,7 @@ func TestConsume(t *testing.T) {
 
 // Some members have little memory and few workers, and come and go, while handlers fail or take long. Each message
 // is handled all the same, and nobody waits for something that does not come.
-func TestStress(t *testing.T) {
+func TestEveryMessageIsHandledUnderChurn(t *testing.T) {
 	seed := cmp.Or(*simSeed, rand.Uint64())
 	t.Logf("seed %d", seed)
 	withFixture(t, func(t *testing.T, b *fixture) {

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 )
 
 const (
@@ -22,31 +24,15 @@ const (
 	finalSoloTimeout  = 10 * time.Minute
 )
 
-// An inflightMsg is an entry of a cursor for a message that is at a handler, or was at one when a process
-// crashed.
-type inflightMsg struct {
-	Seq     uint64    `json:"seq"`
-	Running bool      `json:"running,omitempty"`
-	Crashes int       `json:"crashes,omitempty"` // how many processes have crashed with the message in flight
-	Key     string    `json:"key,omitempty"`     // for operators; set only after a crash
-	Since   time.Time `json:"since,omitzero"`    // for operators: when the first crash was detected
-	Alone   bool      `json:"alone,omitempty"`   // it runs alone, or did so in the last crash
-	// MaybeEarlier means that the message may also have been in flight in the previous crash, which left no
-	// record of it. If it is in flight in the next crash, both count.
-	MaybeEarlier bool `json:"doubt,omitempty"`
-	BesideSlow   bool `json:"beside,omitempty"` // it should run alone, but runs, or crashed, next to a slow suspect
-	Slow         bool `json:"slow,omitempty"`   // its handler has run for soloPause without a crash
-}
-
 // A crashTracker finds the messages of a partition that crash their process. The cursor is saved only once
 // a second, so it rarely lists the message that causes a first crash. After a crash, the next owner
 // therefore saves each message as in flight before its handler starts, until it has passed all messages
 // that the former owner may have had.
 type crashTracker struct {
-	handlerStarted bool                   // a handler has started here, or at a former owner that crashed
-	suspects       map[uint64]inflightMsg // by sequence
-	trackUpTo      uint64                 // messages up to this sequence are saved as in flight
-	trackBudget    int                    // but at most this many more
+	handlerStarted bool                                 // a handler has started here, or at a former owner that crashed
+	suspects       map[uint64]consumerecord.InflightMsg // by sequence
+	trackUpTo      uint64                               // messages up to this sequence are saved as in flight
+	trackBudget    int                                  // but at most this many more
 }
 
 // inherit takes over the crash evidence of a loaded cursor. last is the last sequence of the stream, and
@@ -54,7 +40,7 @@ type crashTracker struct {
 //
 // Without attempts, no message is skipped, and tracking only shows operators the cause of a crash loop. Most crashes have
 // another cause, so tracking then starts only after a second crash.
-func (t *crashTracker) inherit(cur cursor, last uint64, partitions, attempts int) {
+func (t *crashTracker) inherit(cur consumerecord.Cursor, last uint64, partitions, attempts int) {
 	t.handlerStarted = cur.Busy
 	if cur.Busy {
 		t.trackUpTo = last
@@ -63,7 +49,7 @@ func (t *crashTracker) inherit(cur cursor, last uint64, partitions, attempts int
 		t.trackBudget = maxTrackedAfterCrash / partitions
 	}
 	list := slices.Clone(cur.Inflight)
-	slices.SortStableFunc(list, func(a, b inflightMsg) int { return cmp.Compare(b.Crashes, a.Crashes) })
+	slices.SortStableFunc(list, func(a, b consumerecord.InflightMsg) int { return cmp.Compare(b.Crashes, a.Crashes) })
 	for _, inflight := range list[:min(len(list), maxPendingKeys)] {
 		if inflight.Crashes >= 0 {
 			t.addSuspect(inflight)
@@ -73,7 +59,7 @@ func (t *crashTracker) inherit(cur cursor, last uint64, partitions, attempts int
 
 // addSuspect records a message that was involved in a crash. If its handler was running, that counts as a
 // new crash.
-func (t *crashTracker) addSuspect(inflight inflightMsg) {
+func (t *crashTracker) addSuspect(inflight consumerecord.InflightMsg) {
 	if inflight.Running && inflight.MaybeEarlier {
 		inflight.Crashes++
 	}
@@ -81,14 +67,14 @@ func (t *crashTracker) addSuspect(inflight inflightMsg) {
 		inflight.Crashes, inflight.Running, inflight.MaybeEarlier, inflight.Since = inflight.Crashes+1, false, false, cmp.Or(inflight.Since, time.Now().UTC())
 	}
 	if t.suspects == nil {
-		t.suspects = map[uint64]inflightMsg{}
+		t.suspects = map[uint64]consumerecord.InflightMsg{}
 	}
 	t.suspects[inflight.Seq] = inflight
 }
 
 // inflightMsgs returns the messages after seq that are at a handler or are suspects.
-func (p *partition) inflightMsgs(seq uint64) (list []inflightMsg) {
-	maps.DeleteFunc(p.suspects, func(at uint64, _ inflightMsg) bool { return at <= seq })
+func (p *partition) inflightMsgs(seq uint64) (list []consumerecord.InflightMsg) {
+	maps.DeleteFunc(p.suspects, func(at uint64, _ consumerecord.InflightMsg) bool { return at <= seq })
 	for _, q := range p.notReady {
 		if q.inflight.Running {
 			q.inflight.Slow = q.inflight.Slow || !q.calledAt.IsZero() && time.Since(q.calledAt) >= soloPause
@@ -96,18 +82,18 @@ func (p *partition) inflightMsgs(seq uint64) (list []inflightMsg) {
 		}
 	}
 	for at, inflight := range p.suspects {
-		if !slices.ContainsFunc(list, func(o inflightMsg) bool { return o.Seq == at }) {
+		if !slices.ContainsFunc(list, func(o consumerecord.InflightMsg) bool { return o.Seq == at }) {
 			list = append(list, inflight)
 		}
 	}
-	slices.SortFunc(list, func(a, b inflightMsg) int { return cmp.Compare(a.Seq, b.Seq) })
+	slices.SortFunc(list, func(a, b consumerecord.InflightMsg) int { return cmp.Compare(a.Seq, b.Seq) })
 	return list
 }
 
 // planAttempt plans the next attempt at a message whose handler has failed so many times, and returns its
 // entry for the cursor. attempts is Config.Attempts. A crash counts as an attempt, but a message is skipped
 // for a crash only if it ran alone.
-func (t *crashTracker) planAttempt(seq uint64, failures, attempts int) (attemptPlan, inflightMsg) {
+func (t *crashTracker) planAttempt(seq uint64, failures, attempts int) (attemptPlan, consumerecord.InflightMsg) {
 	inflight := t.suspects[seq]
 	plan := attemptPlan{failures: failures, solo: inflight.Crashes > 0 && attempts > 0 && failures+inflight.Crashes+1 >= attempts}
 	if plan.solo && inflight.Alone {

@@ -35,7 +35,7 @@ func (b *fixture) runUntilCrash(ctx context.Context, pid string, cfg Config, kil
 
 // A message ends each process that gets it, while 63 others are at handlers. It is skipped after three processes, although the
 // first one had no time to say anything. No other message is skipped.
-func TestPoison(t *testing.T) {
+func TestOnlyTheCrashingMessageIsSkipped(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(5*64, 64)
 		const poison = 2*64 + 9
@@ -74,7 +74,7 @@ func TestPoison(t *testing.T) {
 
 // A handler says that the process which does its work has crashed. That happens to all messages which are there at the time.
 // Only the one that crashes alone is skipped.
-func TestCrashedHelper(t *testing.T) {
+func TestErrCrashedSkipsOnlyTheMessageThatRanAlone(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(10, 10)
 		var crashes atomic.Int32
@@ -97,7 +97,7 @@ func TestCrashedHelper(t *testing.T) {
 
 // Two slow messages, twenty quick ones and one that kills were in a crash. The quick ones do not wait until the slow ones
 // have run alone, and only the one that kills is skipped.
-func TestSlowSuspect(t *testing.T) {
+func TestFastSuspectsDoNotWaitForSlowOnes(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(23, 23)
 		var crashes atomic.Int32
@@ -129,7 +129,7 @@ func TestSlowSuspect(t *testing.T) {
 }
 
 // A message that has outlasted its time alone is known to be slow. Its next attempt holds up no other key.
-func TestKnownToBeSlow(t *testing.T) {
+func TestSlowSuspectPausesOtherKeysOnlyOnce(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		third := make(chan struct{})
 		b.join("a", Config{Attempts: 2}, func(ctx context.Context, m *Message) error {

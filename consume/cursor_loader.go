@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
 
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
@@ -40,7 +41,7 @@ type cursorLoad struct {
 	part            int
 	former          *partition // the state that the load replaces, or nil
 	token           uint64     // the fencing token from before the cursor was read; 0 if the partition is lost already
-	cursor          cursor
+	cursor          consumerecord.Cursor
 	intactUpTo      uint64 // up to here, the stream still has the messages that the cursor refers to
 	outputCursorSeq uint64 // the sequence of the cursor in the output stream, or 0
 	bucketBehind    bool   // the cursor in the bucket differs from the one in the output stream
@@ -102,7 +103,7 @@ func (l *cursorLoader) loadUntilDone(loads []*cursorLoad) {
 // loadCursors makes one attempt at each load, and returns those that have failed.
 func (l *cursorLoader) loadCursors(loads []*cursorLoad) (rest []*cursorLoad, err error) {
 	absent, get := l.partitionsWithoutCursor(loads), cursorGetter(l.group.Get)
-	if len(loads) > defaultPartitions && l.bucketIsUnreplicated() {
+	if len(loads) > consumerecord.DefaultPartitions && l.bucketIsUnreplicated() {
 		get = l.getUnreplicated
 	}
 	forEachParallel(loads, func(load *cursorLoad) { l.loadCursor(load, absent[load.part], get) })
@@ -123,8 +124,8 @@ func (l *cursorLoader) reachesCursors(info *jetstream.StreamInfo, loads []*curso
 	defer l.mu.Unlock()
 	return l.host.isCurrentStream(info) && !slices.ContainsFunc(loads, func(load *cursorLoad) bool {
 		cur := load.cursor
-		cur.rebase(info, l.start)
-		return load.cursor.Created.After(info.Created) || max(cur.upto(), cur.Last) > info.State.LastSeq
+		cur.Rebase(info, l.start)
+		return load.cursor.Created.After(info.Created) || max(cur.Position(), cur.Last) > info.State.LastSeq
 	})
 }
 
@@ -134,7 +135,7 @@ func (l *cursorLoader) reachesCursors(info *jetstream.StreamInfo, loads []*curso
 // To rule out a stale listing, it first writes a probe key, which the listing must contain. Former owners
 // are fenced, so they cannot write after the probe.
 func (l *cursorLoader) partitionsWithoutCursor(loads []*cursorLoad) map[int]bool {
-	if !l.start.noProgress || len(loads) < defaultPartitions {
+	if !l.isNew || len(loads) < consumerecord.DefaultPartitions {
 		return nil
 	}
 	if l.output.enabled() { // if a cursor is committed after this check, the server refuses our first batch
@@ -142,18 +143,18 @@ func (l *cursorLoader) partitionsWithoutCursor(loads []*cursorLoad) map[int]bool
 			return nil
 		}
 	}
-	probe := lease.KeyValue(l.cfg.Group, "probe-"+nuid.Next())
+	probe := consumerecord.ProbeKey(l.cfg.Group, nuid.Next())
 	if _, err := l.bucket.Put(l.ctx, kv.Write{Key: probe, Value: []byte("{}"), TTL: time.Minute}); err != nil {
 		return nil
 	}
-	keys, _ := l.bucket.Keys(l.ctx, lease.KeyValue(l.cfg.Group, "*"))
+	keys, _ := l.bucket.Keys(l.ctx, consumerecord.AllValues(l.cfg.Group))
 	slices.Sort(keys)
 	if !slices.Contains(keys, probe) {
 		return nil
 	}
 	absent := map[int]bool{}
 	for _, load := range loads {
-		_, there := slices.BinarySearch(keys, lease.KeyValue(l.cfg.Group, cursorKey(load.part)))
+		_, there := slices.BinarySearch(keys, consumerecord.CursorKey(l.cfg.Group, load.part))
 		absent[load.part] = !there
 	}
 	return absent
@@ -179,7 +180,7 @@ func (l *cursorLoader) getUnreplicated(ctx context.Context, key string) ([]byte,
 
 // loadCursor reads the cursors of one partition, unless it is known to have none.
 func (l *cursorLoader) loadCursor(load *cursorLoad, absent bool, get cursorGetter) {
-	load.cursor, load.outputCursorSeq, load.err = cursor{}, 0, nil
+	load.cursor, load.outputCursorSeq, load.err = consumerecord.Cursor{}, 0, nil
 	if absent {
 		return
 	}
@@ -187,33 +188,33 @@ func (l *cursorLoader) loadCursor(load *cursorLoad, absent bool, get cursorGette
 	if load.err != nil || !l.output.enabled() {
 		return
 	}
-	var stored outputCursor
+	var stored consumerecord.OutputCursor
 	stored, load.outputCursorSeq, load.err = l.output.readOutputCursor(l.ctx, load.part)
 	if load.outputCursorSeq == 0 {
 		return
 	}
 	committed, ok, err := l.output.expand(l.ctx, stored)
 	if ok {
-		load.bucketBehind = load.cursor.adopt(committed)
+		load.bucketBehind = adoptCommitted(&load.cursor, committed)
 	}
-	load.cursor.isDelta, load.err = stored.isDelta, err
+	load.cursor.IsDelta, load.err = stored.IsDelta, err
 }
 
-// adopt replaces the position of a cursor from the bucket by the one from the output stream, which is authoritative. It keeps
+// adoptCommitted replaces the position of a cursor from the bucket by the one from the output stream, which is authoritative. It keeps
 // the details that only the bucket has, and reports whether the bucket was behind.
-func (cur *cursor) adopt(committed cursor) (behind bool) {
+func adoptCommitted(cur *consumerecord.Cursor, committed consumerecord.Cursor) (behind bool) {
 	behind = cur.Seq != committed.Seq || cur.Upto != committed.Upto
 	// If the bucket has the later creation time, the stream may have been restored, and the bucket's details still apply.
 	if cur.Created.Before(committed.Created) {
 		behind = true
-		cur.Inflight, cur.Pending, cur.Skipped = nil, nil, &skipList{}
+		cur.Inflight, cur.Pending, cur.Skipped = nil, nil, &consumerecord.SkipList{}
 	}
 	for i, k := range committed.Pending {
-		if j := slices.IndexFunc(cur.Pending, func(b pendingKey) bool { return b.Key == k.Key && b.Seqs[0] == k.Seqs[0] }); j >= 0 {
-			committed.Pending[i].keyStatus = cur.Pending[j].keyStatus
+		if j := slices.IndexFunc(cur.Pending, func(b consumerecord.PendingKey) bool { return b.Key == k.Key && b.Seqs[0] == k.Seqs[0] }); j >= 0 {
+			committed.Pending[i].KeyStatus = cur.Pending[j].KeyStatus
 		}
 	}
-	cur.Stream, cur.Created, cur.streamTail, cur.sealed = committed.Stream, committed.Created, committed.streamTail, committed.sealed
+	cur.Stream, cur.Created, cur.StreamTail, cur.Sealed = committed.Stream, committed.Created, committed.StreamTail, committed.Sealed
 	cur.Seq, cur.Upto, cur.Pending = committed.Seq, committed.Upto, committed.Pending
 	cur.Retried = committed.Retried
 	cur.SkipChanges = committed.SkipChanges
@@ -221,28 +222,29 @@ func (cur *cursor) adopt(committed cursor) (behind bool) {
 }
 
 // readCursor returns the cursor that the last owner of a partition has stored in the bucket.
-func (l *cursorLoader) readCursor(part int, get cursorGetter) (cursor, error) {
-	data, err := get(l.ctx, cursorKey(part))
+func (l *cursorLoader) readCursor(part int, get cursorGetter) (consumerecord.Cursor, error) {
+	data, err := get(l.ctx, consumerecord.CursorName(part))
 	if err != nil || data == nil {
-		return cursor{}, err
+		return consumerecord.Cursor{}, err
 	}
-	cur, ok := parseCursor(data)
+	cur, ok := consumerecord.ParseCursor(data)
 	if !ok {
-		return cur, fmt.Errorf("%w: value %s of group %s is not a cursor; use another group name", ErrMismatch, cursorKey(part), l.cfg.Group)
+		return cur, fmt.Errorf("%w: value %s of group %s is not a cursor; use another group name", ErrMismatch, consumerecord.CursorName(part), l.cfg.Group)
 	}
 	if !l.matchesGroup(cur) {
-		return cur, fmt.Errorf("%w: group %s reads stream %s by key token %d, in %d partitions", ErrMismatch, l.cfg.Group, cur.Stream, cur.KeyToken, cur.partitions())
+		return cur, fmt.Errorf("%w: group %s reads stream %s by key token %d, in %d partitions", ErrMismatch, l.cfg.Group, cur.Stream, cur.KeyToken, cur.PartitionCount())
 	}
 	return cur, nil
 }
 
-// detectTruncation sets intactUpTo of each load.
+// detectTruncation checks whether the stream has lost its newest messages since the cursors were stored, as in a power cut.
+// For each load, it notes in intactUpTo the last sequence that still belongs to the same message as before.
 func (l *cursorLoader) detectTruncation(loads []*cursorLoad, info *jetstream.StreamInfo) error {
-	list := make([]streamTail, len(loads))
+	list := make([]consumerecord.StreamTail, len(loads))
 	for i, load := range loads {
 		if cur := load.cursor; load.err == nil {
-			cur.rebase(info, l.start)
-			list[i] = cur.streamTail
+			cur.Rebase(info, l.start)
+			list[i] = cur.StreamTail
 		}
 	}
 	kept, err := l.lookup.intactUpTo(l.ctx, info, list...)

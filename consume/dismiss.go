@@ -7,9 +7,8 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 // DismissWarnings ends the warnings of package status about messages that the group can never handle: those that the
@@ -38,30 +37,24 @@ func dismissWarnings(ctx context.Context, node *fabric.Node, cfg Config) (dismis
 		return false, fmt.Errorf("%w: it reads stream %s", ErrMismatch, info.Stream)
 	}
 	bucket := inside.Host(node).Session.Bucket()
-	reports, err := bucket.List(ctx, wire.KeyReport("*", cfg.Group))
+	reports, err := bucket.List(ctx, consumerecord.ReportKey("*", cfg.Group))
 	if err != nil {
 		return false, err
 	}
-	seen := wire.Dismissal{LostAt: map[string]time.Time{}, Unlisted: map[int]uint64{}}
-	for part, cur := range parseGroupRecords(cfg.Group, values).cursors {
-		if seq := cur.skipped().Unlisted; seq > 0 {
+	g, _ := consumerecord.ParseGroup(cfg.Group, values)
+	seen := consumerecord.Dismissal{Invalid: g.Audit.Invalid, Wrong: g.Audit.Wrong, LostAt: map[string]time.Time{}, Unlisted: map[int]uint64{}}
+	for part, cur := range g.Cursors {
+		if seq := cur.SkippedMessages().Unlisted; seq > 0 {
 			seen.Unlisted[part] = seq
 		}
 	}
-	for _, e := range values {
-		if audit := (wire.Audit{}); e.Key == lease.KeyValue(cfg.Group, wire.ValueAudit) && json.Unmarshal(e.Value, &audit) == nil {
-			seen.Invalid, seen.Wrong = audit.Invalid, audit.Wrong
-		}
-	}
 	for _, e := range reports {
-		if r := (wire.Report{}); json.Unmarshal(e.Value, &r) == nil && !r.LostAt.IsZero() {
+		if r, ok := consumerecord.ParseReport(e); ok && !r.LostAt.IsZero() {
 			seen.LostAt[r.PID] = r.LostAt
 		}
 	}
-	err = updateRecord(ctx, bucket, lease.KeyValue(cfg.Group, wire.ValueDismissal), 0, func(old []byte) ([]byte, error) {
-		var earlier wire.Dismissal
-		_ = json.Unmarshal(old, &earlier) // a missing record dismisses nothing
-		if earlier.Includes(seen) {
+	err = updateRecord(ctx, bucket, consumerecord.DismissalKey(cfg.Group), 0, func(old []byte) ([]byte, error) {
+		if consumerecord.ParseDismissal(old).Includes(seen) {
 			return old, nil
 		}
 		dismissed = true

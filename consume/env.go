@@ -9,16 +9,63 @@ import (
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
 // A memberEnv is what all parts of a Consumer share. Join sets the fields before mu, and they do not change afterwards.
+//
+// # Goroutines
+//
+//	group --> onAssign --> loadUntilDone --.
+//	                                       v
+//	stream --> runReader ----------->  scheduler --> runWorker --> handler
+//	stream --> scanLoop, preload ---->  |     |                       |
+//	                                    |     `---> commitLoop <------' (outputs)
+//	                                    `--> runPeriodicTasks, onRevoke --> cursors in the bucket
+//
+// mu guards the scheduler with its partitions and key queues, and any goroutine may change them. The second column has the
+// state that belongs to one goroutine, or that a semaphore gives to one at a time.
+//
+//	how many                      what it owns                     what it does
+//	runReader, up to maxReaders   its pull consumer                offers messages to the scheduler
+//	runWorker, up to Workers      the message that it has taken    calls the handler, and records the result
+//	loadUntilDone, one per batch  its cursorLoads                  reads the cursors of assigned partitions
+//	scanLoop                      its gapSearches                  finds the messages of keys that have a gap
+//	preload, one per batch        messageLookup.sem                reads such messages in bulk
+//	commitLoop, with an output    commitSem and the batch          stores outputs together with their cursors
+//	runPeriodicTasks              partition.saveSem, in turn       saves the cursors
+//	  and its second goroutine    lastReport.sem                   checks the stream's settings, and stores the report
+//	serveRequests                 the watch of the requests        skips and retries messages for operators
+//	auditLoop, if partitioned     the partitionAudit               checks the partition numbers
+//	checkFilteredStream           nothing                          counts possible losses, if there is a filter
+//	logLosses, watchConnection    nothing                          log losses; stop the consumer if its connection closes
+//	soloGate.isolate's timer      nothing                          lets other handlers start again
+//
+// Canceling ctx stops all of these, and Consumer.close waits for them with wg. The others are:
+//
+//   - The callback goroutine of the balance group runs onAssign and onRevoke. onRevoke commits and saves the revoked partitions.
+//   - The goroutine of watchForLoss stops the handlers of lost partitions. It outlasts ctx, because a handler that is finishing
+//     must still be stopped, and Handle waits for it.
+//   - A timer ends each key's backoff, in Consumer.endBackoff.
+//   - storeStragglerResult may leave a goroutine that retries one write, and ends with the node.
+//
+// # Lock order
+//
+// A goroutine acquires these from left to right, and may leave out any of them:
+//
+//	lastReport.sem, commitSem, partition.saveSem or messageLookup.sem  -->  mu  -->  messageLookup.mu
+//
+// The semaphores are held during I/O, and a goroutine holds at most one of them. The mutexes are never held during I/O.
+// failureTracker.mu and streamSettings.mu are leaves, like messageLookup.mu. While it holds mu, a goroutine may call
+// Group.Token and other methods of the group and the node that only read their state. They never call back.
 type memberEnv struct {
 	cfg    Config
 	node   *fabric.Node
 	bucket *kv.Bucket
 	js     jetstream.JetStream
-	start  startRecord
+	start  consumerecord.Start
+	isNew  bool // this member has found no cursor of the group when it wrote start
 	group  *balance.Group
 
 	ctx    context.Context // canceled when Handle must return
@@ -40,13 +87,13 @@ func (e *memberEnv) isLost(p *partition) bool {
 }
 
 // matchesGroup reports whether a cursor has this member's stream, filter, key token and number of partitions.
-func (e *memberEnv) matchesGroup(cur cursor) bool {
-	return cur.Stream == cursorStream(e.cfg.Stream, e.start.Filter) && cur.KeyToken == e.cfg.KeyToken && cur.partitions() == e.start.Partitions
+func (e *memberEnv) matchesGroup(cur consumerecord.Cursor) bool {
+	return cur.Stream == consumerecord.CursorStream(e.cfg.Stream, e.start.Filter) && cur.KeyToken == e.cfg.KeyToken && cur.PartitionCount() == e.start.Partitions
 }
 
 // partitionOf returns the partition of a message, or noPartition if the group does not read it.
 func (e *memberEnv) partitionOf(m *Message) int {
-	return e.start.Filter.partitionOf(m, e.start.Partitions)
+	return partitionOfMessage(e.start.Filter, m, e.start.Partitions)
 }
 
 // warn logs an error, unless the consumer is stopping.
@@ -67,14 +114,6 @@ func (e *memberEnv) every(d time.Duration, f func()) {
 		case <-e.ctx.Done():
 			return
 		}
-	}
-}
-
-// notify fills a channel of capacity 1, unless it is full already.
-func notify(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
 	}
 }
 

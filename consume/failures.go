@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 const (
@@ -33,8 +33,8 @@ const (
 
 // operationKinds maps each operation to its kind in a report.
 var operationKinds = [operationCount]string{
-	opCommit: wire.FailingOutput, opRead: wire.FailingRead, opScan: wire.FailingRead,
-	opLoadCursors: wire.FailingProgress, opSaveCursors: wire.FailingProgress,
+	opCommit: consumerecord.FailingOutput, opRead: consumerecord.FailingRead, opScan: consumerecord.FailingRead,
+	opLoadCursors: consumerecord.FailingProgress, opSaveCursors: consumerecord.FailingProgress,
 }
 
 // A failureTracker remembers since when each operation has failed without a success in between. A member whose I/O fails
@@ -68,12 +68,12 @@ func (e *memberEnv) noteResult(op operation, began time.Time, err error) {
 func (e *memberEnv) noteSuccess(op operation) { e.noteResult(op, time.Time{}, nil) }
 
 // lasting returns the operation that has been failing for at least lastingFailureAfter, or nil.
-func (t *failureTracker) lasting() *wire.Failing {
+func (t *failureTracker) lasting() *consumerecord.Failing {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for op, s := range t.streaks {
 		if s.err != nil && s.last.Sub(s.first) >= lastingFailureAfter {
-			return &wire.Failing{Operation: operationKinds[op], Error: truncate(s.err.Error(), maxFailureBytes), Since: s.first.UTC()}
+			return &consumerecord.Failing{Operation: operationKinds[op], Error: truncate(s.err.Error(), maxFailureBytes), Since: s.first.UTC()}
 		}
 	}
 	return nil

@@ -1,20 +1,20 @@
 package consume
 
 import (
-	"crypto/sha256"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
 
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 const (
 	// MaxPartitions is the most partitions that a partitioned stream can have. Each has a stored cursor, and one member may
 	// need a filter for all of them.
-	MaxPartitions = 1024
+	MaxPartitions = consumerecord.MaxPartitions
 	// MaxSubjects is the most filters in Config.Subjects.
 	MaxSubjects = 16
 )
@@ -22,41 +22,12 @@ const (
 // noPartition is the partition of a message that the group does not read.
 const noPartition = -1
 
-// A streamFilter describes a group whose members read only a part of the stream: some subjects, or only their own
-// partitions, or both. It is stored in the group's start record. A nil *streamFilter selects the whole stream.
-type streamFilter struct {
-	Subjects       []string `json:"subjects,omitempty"`        // sorted; empty means all
-	PartitionToken int      `json:"partition_token,omitempty"` // 0 if the partition is a hash of the key
-	Partitions     int      `json:"partitions"`
-}
-
-func (f *streamFilter) partitioned() bool { return f != nil && f.PartitionToken > 0 }
-
-// fingerprint returns a short text that differs between different filters.
-func (f *streamFilter) fingerprint() string {
-	return fmt.Sprintf("%.6x", sha256.Sum256(fmt.Appendf(nil, "%d %d %s", f.PartitionToken, f.Partitions, strings.Join(f.Subjects, " "))))
-}
-
-func (f *streamFilter) String() string {
-	if f == nil {
-		return "all subjects and no partition token"
-	}
-	subjects := "all subjects"
-	if len(f.Subjects) > 0 {
-		subjects = fmt.Sprintf("the subjects %q", f.Subjects)
-	}
-	if !f.partitioned() {
-		return subjects + " and no partition token"
-	}
-	return fmt.Sprintf("%s and %d partitions in token %d", subjects, f.Partitions, f.PartitionToken)
-}
-
-// partitionOf returns the partition of a message in a group with so many partitions, or noPartition.
-func (f *streamFilter) partitionOf(m *Message, partitions int) int {
+// partitionOfMessage returns the partition of a message in a group with the filter f and so many partitions, or noPartition.
+func partitionOfMessage(f *consumerecord.Filter, m *Message, partitions int) int {
 	if f != nil && len(f.Subjects) > 0 && !slices.ContainsFunc(f.Subjects, func(s string) bool { return token.Matches(m.Subject, s) }) {
 		return noPartition
 	}
-	if !f.partitioned() {
+	if !f.Partitioned() {
 		return partitionOf(m.Key, partitions)
 	}
 	if strings.Count(m.Subject, ".")+1 < f.PartitionToken {
@@ -71,19 +42,10 @@ func (f *streamFilter) partitionOf(m *Message, partitions int) int {
 	return int(n)
 }
 
-// subjects returns the filters for a consumer that delivers the messages of all partitions. It also delivers messages with an
-// invalid partition number.
-func (f *streamFilter) subjects() []string {
-	if f == nil {
-		return nil
-	}
-	return f.Subjects
-}
-
 // subjectsOf returns the filters for a consumer that delivers at least the messages of parts, which has no duplicates.
-func (f *streamFilter) subjectsOf(parts []int) (filters []string) {
-	if !f.partitioned() || len(parts) == f.Partitions {
-		return f.subjects()
+func subjectsOf(f *consumerecord.Filter, parts []int) (filters []string) {
+	if !f.Partitioned() || len(parts) == f.Partitions {
+		return f.AllSubjects()
 	}
 	subjects := f.Subjects
 	if len(subjects) == 0 {

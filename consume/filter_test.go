@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
@@ -24,10 +25,10 @@ func FuzzSubjectsOf(f *testing.F) {
 		if !token.Literal(subject) || (Config{Subjects: []string{first, second}, PartitionToken: position}).checkFilter() != nil || position == 0 {
 			return
 		}
-		filter, parts := &streamFilter{dropCovered([]string{first, second}), position, 4}, []int{1, 3}
-		filters := filter.subjectsOf(parts)
+		filter, parts := &consumerecord.Filter{Subjects: dropCovered([]string{first, second}), PartitionToken: position, Partitions: 4}, []int{1, 3}
+		filters := subjectsOf(filter, parts)
 		matches := slices.ContainsFunc(filters, func(s string) bool { return token.Matches(subject, s) })
-		belongs := slices.Contains(parts, filter.partitionOf(&Message{Subject: subject}, 4))
+		belongs := slices.Contains(parts, partitionOfMessage(filter, &Message{Subject: subject}, 4))
 		if fallback := slices.Equal(filters, filter.Subjects); belongs && !matches || matches && !belongs && !fallback {
 			t.Errorf("%q of %v: the filters %q match: %t, but it belongs to the partitions: %t", subject, filter, filters, matches, belongs)
 		}
@@ -64,7 +65,7 @@ func TestNewStreamFilter(t *testing.T) {
 		{"orders.* {{partition(5000,1)}}.$1", Config{PartitionToken: 1, KeyToken: 2}, 0, "Partitions"},
 		{"orders.> new.>", Config{PartitionToken: 2}, 0, "Partitions"},
 		{"orders.> new.>", Config{PartitionToken: 2, Partitions: 3}, 3, ""},
-		{"orders.> new.>", Config{Subjects: []string{"new.*"}}, defaultPartitions, ""},
+		{"orders.> new.>", Config{Subjects: []string{"new.*"}}, consumerecord.DefaultPartitions, ""},
 		{"orders.> new.>", Config{Subjects: []string{"orders.*"}}, 0, "Subjects"},
 		{"orders.> new.>", Config{Subjects: []string{"new.*", ">"}}, 0, ""}, // no filter is needed
 	} {

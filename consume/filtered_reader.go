@@ -5,13 +5,15 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 )
 
 // refilterReaders stops all readers if the member has gained or lost partitions of a partitioned stream. The filters of a
 // consumer are fixed, and each reader has those of all the member's partitions, so that it can serve any of them. The
 // caller holds c.mu.
 func (c *Consumer) refilterReaders() {
-	if !c.start.Filter.partitioned() {
+	if !c.start.Filter.Partitioned() {
 		return
 	}
 	var held []int
@@ -35,7 +37,7 @@ func (c *Consumer) refilterReaders() {
 // The callback learns up to which sequence the consumer has nothing left to deliver. The reader moves only to a message whose
 // timestamp is known too, because a cursor needs that to detect that the stream has lost its end.
 func (c *Consumer) followIdle(ctx context.Context, r *streamReader, created time.Time) func(passed uint64) {
-	var target streamTail
+	var target consumerecord.StreamTail
 	return func(passed uint64) {
 		c.mu.Lock()
 		pos := r.pos
@@ -48,12 +50,12 @@ func (c *Consumer) followIdle(ctx context.Context, r *streamReader, created time
 			if err != nil || !info.Created.Equal(created) {
 				return // the next heartbeat retries
 			}
-			target = streamTail{info.State.LastSeq, info.State.LastTime.UTC()}
+			target = consumerecord.StreamTail{Last: info.State.LastSeq, LastAt: info.State.LastTime.UTC()}
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if !r.stopped && r.pos < target.Last && target.Last <= passed {
-			c.tail.observe(&Message{Sequence: target.Last, Time: target.LastAt})
+			c.tail.Observe(target.Last, target.LastAt)
 			c.sched.advanceReader(r, target.Last)
 			c.startReaders()
 		}

@@ -2,7 +2,6 @@ package consume
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -13,8 +12,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 // partition gives ORDERS a transform that stores orders.KEY.new as orders.KEY.PARTITION.new.
@@ -232,7 +231,7 @@ func TestFilteredReaderAfterTruncation(t *testing.T) {
 // gets another number of partitions.
 func TestFilterMismatch(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
-		b.partition(defaultPartitions)
+		b.partition(consumerecord.DefaultPartitions)
 		cfg, bill := b.billing("atomic")
 		cfg.PartitionToken = 3
 		a := b.member("a", cfg)
@@ -257,23 +256,9 @@ func TestFilterMismatch(t *testing.T) {
 		refused(Config{PartitionToken: 3})
 		natstest.Check(t, updateRecord(t.Context(), a.bucket, "d.g.start", 0, func([]byte) ([]byte, error) { return nil, nil }))
 		refused(Config{}, Config{PartitionToken: 3})
-		b.partition(defaultPartitions)
+		b.partition(consumerecord.DefaultPartitions)
 		b.join("c", cfg, bill)
 		b.publish(10, 10)
 		b.awaitAll(cfg)
 	})
-}
-
-// Later releases read these records, so their fields keep their names.
-func TestGoldenFilter(t *testing.T) {
-	g := natstest.OpenGolden(t, "level4/consume_filter.txt")
-	filter := &streamFilter{Subjects: []string{"orders.*.*.new"}, PartitionToken: 2, Partitions: 64}
-	for name, record := range map[string]any{
-		"start":    startRecord{Partitions: 64, Level: 3, Stream: "ORDERS", KeyToken: 3, Filter: filter},
-		"cursor":   cursor{Stream: cursorStream("ORDERS", filter), KeyToken: 3, Partitions: 64},
-		"audit":    wire.Audit{Created: time.Date(2026, 12, 24, 18, 0, 0, 0, time.UTC), Seq: 900},
-		"requests": []adminRequest{{ID: "r", Seq: 112, Key: "ada", Partition: 7}},
-	} {
-		g.JSON(name, natstest.Must(json.Marshal(record))(t))
-	}
 }

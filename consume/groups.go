@@ -3,12 +3,10 @@ package consume
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -16,11 +14,11 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/advice"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/token"
-	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 // A GroupInfo describes a consumer group.
@@ -58,15 +56,13 @@ func ListGroups(ctx context.Context, node *fabric.Node) (groups []GroupInfo, err
 
 func listGroups(ctx context.Context, node *fabric.Node) ([]GroupInfo, error) {
 	bucket := inside.Host(node).Session.Bucket()
-	keys, err := bucket.Keys(ctx, lease.KeyValue("*", "*"))
+	keys, err := bucket.Keys(ctx, consumerecord.AllValues("*"))
 	if err != nil && !errors.Is(err, kv.ErrNoBucket) { // a fabric that does not exist has no groups
 		return nil, err
 	}
 	candidates := map[string]bool{} // balance groups store their values under the same prefix
 	for _, key := range keys {
-		tokens := strings.Split(key, ".")
-		group, name := tokens[len(tokens)-2], tokens[len(tokens)-1]
-		if (name == "start" || strings.HasPrefix(name, "cursor-")) && token.Check("group", group) == nil {
+		if group, ok := consumerecord.GroupOfKey(key); ok {
 			candidates[group] = true
 		}
 	}
@@ -89,25 +85,20 @@ func readGroup(ctx context.Context, node *fabric.Node, group string) (GroupInfo,
 	if err := token.Check("group", group); err != nil {
 		return GroupInfo{}, nil, err
 	}
-	entries, err := inside.Host(node).Session.Bucket().List(ctx, lease.KeyValue(group, "*"))
+	entries, err := inside.Host(node).Session.Bucket().List(ctx, consumerecord.AllValues(group))
 	if err != nil {
 		return GroupInfo{}, nil, err
 	}
-	g := parseGroupRecords(group, entries)
-	if g.start.Stream == "" || !validPartitions(g.start.Partitions, g.start.Filter) {
+	g, ok := consumerecord.ParseGroup(group, entries)
+	if !ok {
 		return GroupInfo{}, nil, ErrNoGroup
 	}
-	info := GroupInfo{Name: group, Stream: g.start.Stream, KeyToken: g.start.KeyToken, Partitions: g.start.Partitions, Members: []fabric.PID{}}
-	if f := g.start.Filter; f != nil {
+	info := GroupInfo{
+		Name: group, Stream: g.Start.Stream, KeyToken: g.Start.KeyToken, Partitions: g.Start.Partitions, Members: []fabric.PID{},
+		Skips: g.Skips(), OutputStream: g.Output.Stream, OutputProgress: g.Output.Progress,
+	}
+	if f := g.Start.Filter; f != nil {
 		info.PartitionToken, info.Subjects = f.PartitionToken, f.Subjects
-	}
-	for _, cur := range g.cursors {
-		info.Skips += cur.Skips
-	}
-	for _, e := range entries {
-		if claim := (outputClaim{}); e.Key == outputClaimKey(group) && json.Unmarshal(e.Value, &claim) == nil {
-			info.OutputStream, info.OutputProgress = claim.Stream, claim.Progress
-		}
 	}
 	err = balance.CheckDelete(ctx, node, group)
 	if inUse, ok := errors.AsType[*balance.InUseError](err); ok {
@@ -164,7 +155,7 @@ func deleteGroup(ctx context.Context, node *fabric.Node, cfg Config) error {
 // deleteGroupRecords deletes what the bucket has of a group. values are the group's values, as they were read before.
 func deleteGroupRecords(ctx context.Context, node *fabric.Node, group string, values []kv.Entry) error {
 	bucket := inside.Host(node).Session.Bucket()
-	reports, err := bucket.List(ctx, wire.KeyReport("*", group))
+	reports, err := bucket.List(ctx, consumerecord.ReportKey("*", group))
 	if err == nil {
 		err = deleteEntries(ctx, bucket, reports)
 	}
@@ -198,8 +189,8 @@ func purgeOutputCursors(ctx context.Context, node *fabric.Node, cfg Config) erro
 		return err
 	}
 	// The subjects come from the bucket or the caller. Never purge messages that are not this group's cursors.
-	var stored outputCursor
-	if json.Unmarshal(last.Data, &stored) != nil || stored.Nonce == "" || stored.Group != "" && stored.Group != cfg.Group {
+	stored, ok := consumerecord.ParseOutputCursor(last.Data)
+	if !ok || stored.Nonce == "" || stored.Group != "" && stored.Group != cfg.Group {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)

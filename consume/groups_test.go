@@ -11,6 +11,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
@@ -92,7 +93,7 @@ func TestRetrySkipped(t *testing.T) {
 		if n, err := RetrySkipped(natstest.Within(t, time.Second), operator, g); n != 0 || !errors.Is(err, ErrPending) {
 			t.Errorf("RetrySkipped without a member = %d, %v, want ErrPending", n, err)
 		}
-		natstest.Check(t, editRequests(t.Context(), inside.Host(operator).Session.Bucket(), "g", func([]adminRequest) ([]adminRequest, error) { return nil, nil }))
+		natstest.Check(t, editRequests(t.Context(), inside.Host(operator).Session.Bucket(), "g", func([]consumerecord.Request) ([]consumerecord.Request, error) { return nil, nil }))
 		b.join("b", cfg, bill)
 		for _, want := range []int{skipped - 1, 0} {
 			if n, err := RetrySkipped(natstest.Within(t, time.Minute), operator, g); n != want || err != nil {

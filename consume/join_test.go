@@ -13,8 +13,8 @@ import (
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -61,7 +61,7 @@ func TestJoinRefusesOtherInput(t *testing.T) {
 						record = []byte(`{"partitions":64,"level":3,"created":"2000-01-01T00:00:00Z"}`)
 					}
 					replace := func([]byte) ([]byte, error) { return record, nil }
-					natstest.Check(t, updateRecord(t.Context(), inside.Host(n).Session.Bucket(), lease.KeyValue("g", "start"), 0, replace))
+					natstest.Check(t, updateRecord(t.Context(), inside.Host(n).Session.Bucket(), consumerecord.StartKey("g"), 0, replace))
 				}
 				for _, cfg := range []Config{{Stream: "REFUNDS", Group: "g", KeyToken: 2}, {Stream: "ORDERS", Group: "g", KeyToken: 1}} {
 					c, err := Join(t.Context(), n, cfg)
@@ -98,7 +98,7 @@ func TestStreamConnectionClosed(t *testing.T) {
 }
 
 // A member whose role does not let it coordinate gets nothing while it is alone in its group. It says so.
-func TestIdleMember(t *testing.T) {
+func TestMemberWithoutPartitionsLogsWhy(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		newFixture(t, s).node("candidate")
 		n := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Role: fabric.RoleMember, Conn: s.Connect()}))(t)
@@ -117,7 +117,7 @@ func TestIdleMember(t *testing.T) {
 }
 
 // Streams and groups that cannot be consumed are refused.
-func TestRefused(t *testing.T) {
+func TestJoinRefusesUnusableStreams(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		a := b.join("a", Config{}, nil)
 		for _, p := range []jetstream.RetentionPolicy{jetstream.WorkQueuePolicy, jetstream.InterestPolicy} {
@@ -151,7 +151,7 @@ func TestRefused(t *testing.T) {
 
 // A member ends if its group consumes another stream or has another number of partitions. Otherwise it
 // would take messages that nobody handles.
-func TestMismatch(t *testing.T) {
+func TestMemberEndsIfGroupHasOtherSettings(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		a := b.join("a", Config{}, nil)
 		b.publish(10, 7)

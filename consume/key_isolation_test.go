@@ -9,14 +9,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // keysOfOnePartition returns n keys of one partition, however many the group has.
 func keysOfOnePartition(n int) (keys []string) {
 	for i := 0; len(keys) < n; i++ {
-		if key := fmt.Sprint("k", i); partitionOf(key, legacyPartitions) == 7 {
+		if key := fmt.Sprint("k", i); partitionOf(key, consumerecord.LegacyPartitions) == 7 {
 			keys = append(keys, key)
 		}
 	}
@@ -60,7 +60,7 @@ func failKeysWhile(h Handler, down *atomic.Bool, keys ...string) Handler {
 
 // A key fails while its partition moves and its owner is cut off. Its neighbours go on, in little memory. In the end its
 // messages come in order, and none of the others is redelivered.
-func TestFailingKey(t *testing.T) {
+func TestFailingKeyDelaysOnlyItself(t *testing.T) {
 	for _, tt := range []struct {
 		form  string
 		level int
@@ -106,7 +106,7 @@ func failKey(t *testing.T, b *fixture, form string, level int) {
 }
 
 // If more keys of a partition fail than a record may name, the partition waits. It goes on when they recover.
-func TestManyFailingKeys(t *testing.T) {
+func TestPartitionWaitsAtLimitOfPendingKeys(t *testing.T) {
 	natstest.Slow(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		keys := keysOfOnePartition(maxPendingKeys + 51)
@@ -121,8 +121,8 @@ func TestManyFailingKeys(t *testing.T) {
 		b.send(well, "other")
 		b.await(2)
 		time.Sleep(2 * time.Second)
-		e, err := a.bucket.Get(t.Context(), lease.KeyValue("g", cursorKey(7)))
-		if cur, _ := parseCursor(e.Value); err != nil || len(cur.Pending) != maxPendingKeys || len(e.Value) > 64<<10 || b.count() != 2 {
+		e, err := a.bucket.Get(t.Context(), consumerecord.CursorKey("g", 7))
+		if cur, _ := consumerecord.ParseCursor(e.Value); err != nil || len(cur.Pending) != maxPendingKeys || len(e.Value) > 64<<10 || b.count() != 2 {
 			t.Errorf("%d messages are handled, and the record has %d keys in %d bytes, %v", b.count(), len(cur.Pending), len(e.Value), err)
 		}
 		down.Store(false)
@@ -133,7 +133,7 @@ func TestManyFailingKeys(t *testing.T) {
 
 // The server stores only a few messages at once, so each batch has a part of a partition's results. The member is cut off
 // between two batches. No output is lost or stored twice.
-func TestPartialBatches(t *testing.T) {
+func TestOutputsSurviveCrashBetweenBatches(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		keys := keysOfOnePartition(5)
 		cfg := Config{Output: b.bills(nil)}
@@ -169,7 +169,7 @@ func TestPartialBatches(t *testing.T) {
 
 // A handler hangs while another member joins, and while its own member ends. The neighbours of its key go on. Nobody else
 // gets the key until the handler has returned, and its message is not redelivered.
-func TestHangingKeyMoves(t *testing.T) {
+func TestPartitionMovesWithoutItsHangingKey(t *testing.T) {
 	natstest.Slow(t)
 	for _, tt := range []struct {
 		form  string
@@ -222,7 +222,7 @@ func hangKey(t *testing.T, b *fixture, form string, level int, old bool) {
 
 // A key need not be UTF-8, although the server and the records name it in JSON. It fails, moves, and loses nothing. Its
 // first message is skipped and brought back on request.
-func TestKeyThatIsNoText(t *testing.T) {
+func TestKeyNeedNotBeUTF8(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const key = "m\xfcller"
 		b := newFixture(t, s)
@@ -263,7 +263,7 @@ func TestGapGrowsDuringAScan(t *testing.T) {
 }
 
 // A key whose handler is slow does not hold up the others, however many messages wait for it.
-func TestSlowKey(t *testing.T) {
+func TestSlowKeyDelaysOnlyItself(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		const slow = 200
 		for i := range slow {

@@ -32,7 +32,7 @@ func TestLagAfterCrash(t *testing.T) {
 }
 
 // If the server has messages and sends none, ReadLag fails. It does not say that the group is at the end of the stream.
-func TestLagWithoutAnswers(t *testing.T) {
+func TestReadLagFailsIfServerDeliversNothing(t *testing.T) {
 	natstest.Slow(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		a := b.join("a", Config{}, nil)

@@ -13,6 +13,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
+
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 )
 
 // A batchPart is what one partition contributes to a batch: the outputs of its first uncommitted messages,
@@ -21,7 +23,7 @@ type batchPart struct {
 	partition *partition
 	// handled is the number of those messages.
 	handled     int
-	cursor      cursor
+	cursor      consumerecord.Cursor
 	sealSeq     uint64 // the value of partition.sealSeq after the commit
 	expectedSeq uint64 // the sequence of the output cursor that this one replaces
 	cursorIndex int    // the index of the cursor in outputBatch.msgs
@@ -77,17 +79,17 @@ func (oc *outputCommitter) buildBatch(list []*partition) (b outputBatch, err err
 }
 
 // worthCommitting reports whether a cursor must be committed although no handled message comes with it. The caller holds oc.mu.
-func (oc *outputCommitter) worthCommitting(p *partition, cur cursor) bool {
+func (oc *outputCommitter) worthCommitting(p *partition, cur consumerecord.Cursor) bool {
 	if p.replaced {
 		return false
 	}
 	// Retries keep a partition with stuck keys dirty. Its cursor then need not follow the messages of other partitions any
 	// more closely than that of an idle one. A key with More may have new messages that its entry does not show.
 	passed := cur.Upto > p.committed.Upto && cur.Upto <= p.committed.Upto+maxIdleCursorLag
-	if passed && !p.removed && !slices.ContainsFunc(cur.Pending, func(k pendingKey) bool { return k.More }) {
+	if passed && !p.removed && !slices.ContainsFunc(cur.Pending, func(k consumerecord.PendingKey) bool { return k.More }) {
 		cur.Upto = p.committed.Upto
 	}
-	return !cur.samePosition(p.committed) || oc.needsFullCursor(p)
+	return !cur.SamePosition(p.committed) || oc.needsFullCursor(p)
 }
 
 // newCursorMsg returns the message that stores the cursor of part, and notes there whether it is a delta. The caller holds oc.mu.
@@ -96,11 +98,11 @@ func (oc *outputCommitter) newCursorMsg(part *batchPart, nonce string) (*nats.Ms
 	m := &nats.Msg{Subject: oc.cursorSubject(p.id), Header: nats.Header{
 		"Nats-Expected-Last-Subject-Sequence": {strconv.FormatUint(part.expectedSeq, 10)},
 	}}
-	stored := outputCursor{cursor: part.cursor.withSeal(part.sealSeq)}
+	stored := consumerecord.OutputCursor{Cursor: part.cursor.WithSeal(part.sealSeq)}
 	if p.outputCursorCount%rollupEvery == 0 { // a rollup removes the base, so this cursor must be a full one
 		m.Header.Set("Nats-Rollup", "sub")
 	} else if delta, ok := oc.asDelta(p, part.cursor); ok {
-		stored, part.cursor.isDelta = delta, true
+		stored, part.cursor.IsDelta = delta, true
 	}
 	p.outputCursorCount++
 	stored.Nonce, stored.Group = nonce, oc.cfg.Group

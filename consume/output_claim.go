@@ -5,18 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 )
-
-// An outputClaim records in the bucket which progress subjects a group uses. With it, Join can refuse a second group on the
-// same subjects even before the first one has stored a cursor there.
-type outputClaim struct {
-	Group    string `json:"group"`
-	Stream   string `json:"stream"`
-	Progress string `json:"progress"`
-}
-
-func outputClaimKey(group string) string { return lease.KeyValue(group, "output") }
 
 // claimOutput checks that no other group uses the subjects of Output.Progress, and records that this group does. Two groups
 // that join at the same moment can both pass. The later one then fails when it reads a cursor of the other.
@@ -24,25 +14,25 @@ func (oc *outputCommitter) claimOutput(ctx context.Context) error {
 	if !oc.enabled() {
 		return nil
 	}
-	ours := outputClaim{oc.cfg.Group, oc.cfg.Output.Stream, oc.cfg.Output.Progress}
+	ours := consumerecord.OutputClaim{Group: oc.cfg.Group, Stream: oc.cfg.Output.Stream, Progress: oc.cfg.Output.Progress}
 	last, err := oc.lastOutputCursor(ctx)
 	if err != nil {
 		return err
 	}
-	if m := (outputCursor{}); json.Unmarshal(last.Data, &m) == nil && m.Group != "" && m.Group != ours.Group {
+	if m, ok := consumerecord.ParseOutputCursor(last.Data); ok && m.Group != "" && m.Group != ours.Group {
 		return oc.errProgressTaken(m.Group)
 	}
-	entries, err := oc.bucket.List(ctx, outputClaimKey("*"))
+	entries, err := oc.bucket.List(ctx, consumerecord.OutputClaimKey("*"))
 	if err != nil {
 		return err
 	}
 	for _, e := range entries {
-		var other outputClaim
-		if json.Unmarshal(e.Value, &other) == nil && other.Group != ours.Group && other.Stream == ours.Stream && other.Progress == ours.Progress {
+		other := consumerecord.ParseOutputClaim(e.Value)
+		if other.Group != ours.Group && other.Stream == ours.Stream && other.Progress == ours.Progress {
 			return oc.errProgressTaken(other.Group)
 		}
 	}
-	return updateRecord(ctx, oc.bucket, outputClaimKey(ours.Group), 0, func([]byte) ([]byte, error) { return json.Marshal(ours) })
+	return updateRecord(ctx, oc.bucket, consumerecord.OutputClaimKey(ours.Group), 0, func([]byte) ([]byte, error) { return json.Marshal(ours) })
 }
 
 func (oc *outputCommitter) errProgressTaken(group string) error {

@@ -12,7 +12,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/wake"
 )
 
 // An outputCommitter stores what handlers publish, together with the cursors of their partitions, in the stream of
@@ -26,8 +28,8 @@ type outputCommitter struct {
 	stream jetstream.Stream // nil if the group has no output
 	atomic bool             // the stream stores a batch as a whole or not at all
 
-	commitDue chan struct{} // capacity 1: full while outputs are pending
-	commitNow chan struct{} // capacity 1: full when a whole batch is pending
+	commitDue wake.Signal // set while outputs are pending
+	commitNow wake.Signal // set when a whole batch is pending
 	// commitSem has capacity 1 and is full during a commit. Commits are serial, because each batch expects the cursors of the
 	// one before. It guards unresolved.
 	commitSem  chan struct{}
@@ -43,7 +45,7 @@ type outputCommitter struct {
 
 // A committerHost is what an outputCommitter needs from the Consumer. The committer holds memberEnv.mu during each call.
 type committerHost interface {
-	stampCursor(*partition, cursor) cursor
+	stampCursor(*partition, consumerecord.Cursor) consumerecord.Cursor
 	reloadPartitions(parts []int)
 	startWorker()
 }
@@ -51,7 +53,7 @@ type committerHost interface {
 func newOutputCommitter(env *memberEnv, host committerHost, sched *scheduler) *outputCommitter {
 	return &outputCommitter{
 		memberEnv: env, host: host, sched: sched, client: streamClient{env.node, env.js, env.cfg.Output.Stream},
-		commitDue: make(chan struct{}, 1), commitNow: make(chan struct{}, 1), commitSem: make(chan struct{}, 1),
+		commitDue: wake.NewSignal(), commitNow: wake.NewSignal(), commitSem: make(chan struct{}, 1),
 		maxBatchMsgs: defaultMaxBatchMsgs,
 	}
 }
@@ -62,7 +64,7 @@ var errFenced = errors.New("the output stream has another cursor than the batch 
 
 // addHandled keeps the outputs of a handled message until they are committed. requestID names the retry
 // request of a redelivered message. The caller holds oc.mu.
-func (oc *outputCommitter) addHandled(p *partition, m *Message, requestID string, skip skipChange) {
+func (oc *outputCommitter) addHandled(p *partition, m *Message, requestID string, skip consumerecord.SkipChange) {
 	if !oc.enabled() || p.discarded {
 		return
 	}
@@ -84,9 +86,9 @@ func (oc *outputCommitter) addHandled(p *partition, m *Message, requestID string
 	oc.pendingMsgs += 1 + len(m.outputs)
 	oc.pendingBytes += h.bytes
 	m.outputs = nil
-	notify(oc.commitDue)
+	oc.commitDue.Set()
 	if oc.hasFullBatch() {
-		notify(oc.commitNow)
+		oc.commitNow.Set()
 	}
 }
 
@@ -133,10 +135,10 @@ func (oc *outputCommitter) commitLoop() {
 		}
 		oc.mu.Lock()
 		if oc.pendingMsgs > 0 {
-			notify(oc.commitDue)
+			oc.commitDue.Set()
 		}
 		if oc.hasFullBatch() {
-			notify(oc.commitNow)
+			oc.commitNow.Set()
 		}
 		oc.mu.Unlock()
 	}
@@ -337,7 +339,7 @@ func (oc *outputCommitter) markCommitted(b outputBatch, cursorSeq func(batchPart
 		}
 		p.uncommitted = slices.Clone(p.uncommitted[part.handled:])
 		p.committed, p.outputCursorSeq, p.sealSeq = part.cursor, cursorSeq(part), part.sealSeq
-		if !part.cursor.isDelta {
+		if !part.cursor.IsDelta {
 			p.deltaBase = deltaBase{seq: p.outputCursorSeq, pending: part.cursor.Pending, committedAt: time.Now()}
 		}
 		p.dirty = true

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 )
 
 // Every commit stores a cursor, and a cursor lists all pending keys. With many stuck keys, that list would be many times
@@ -14,24 +16,20 @@ import (
 // levelDeltaCursors is the format level from which members understand delta cursors.
 const levelDeltaCursors = 4
 
-// deltaSuffix is appended to the stream's name in a delta cursor. Like sealSuffix, it makes earlier releases exit instead of
-// misreading the cursor.
-const deltaSuffix = " (level 4)"
-
 // minDeltaKeys is the number of pending keys from which a cursor is stored as a delta.
 const minDeltaKeys = 8
 
 // A deltaBase is the last full cursor that this owner has committed for a partition. The zero value stands for none.
 type deltaBase struct {
 	seq         uint64 // in the output stream
-	pending     []pendingKey
+	pending     []consumerecord.PendingKey
 	committedAt time.Time
 	changesSent int // the keys that the deltas on this base have listed, in total
 }
 
 // diff returns the keys of pending that the base lacks, and the indexes of the base's keys that pending lacks. A key whose
 // sequences have changed is in both results.
-func (b deltaBase) diff(pending []pendingKey) (added []pendingKey, dropped []int) {
+func (b deltaBase) diff(pending []consumerecord.PendingKey) (added []consumerecord.PendingKey, dropped []int) {
 	indexOf := make(map[string]int, len(b.pending))
 	for i, k := range b.pending {
 		indexOf[k.Key] = i
@@ -67,11 +65,11 @@ func (oc *outputCommitter) allowDeltas(allowed bool) {
 // needsFullCursor reports whether the partition's delta cursor must be replaced even if its position has not changed, because
 // the next owner may be of an earlier release. The caller holds oc.mu.
 func (oc *outputCommitter) needsFullCursor(p *partition) bool {
-	return p.committed.isDelta && (p.removed || !oc.deltasAllowed)
+	return p.committed.IsDelta && (p.removed || !oc.deltasAllowed)
 }
 
 // asDelta returns cur as a delta cursor. ok is false if the full cursor must be stored, or should become the new base. The caller holds oc.mu.
-func (oc *outputCommitter) asDelta(p *partition, cur cursor) (delta outputCursor, ok bool) {
+func (oc *outputCommitter) asDelta(p *partition, cur consumerecord.Cursor) (delta consumerecord.OutputCursor, ok bool) {
 	if !oc.deltasAllowed || p.removed || p.deltaBase.seq == 0 || len(cur.Pending) < minDeltaKeys || !oc.retainsBase(p.deltaBase) {
 		return delta, false
 	}
@@ -81,8 +79,8 @@ func (oc *outputCommitter) asDelta(p *partition, cur cursor) (delta outputCursor
 	if p.deltaBase.changesSent >= len(cur.Pending) {
 		return delta, false
 	}
-	cur.Stream, cur.Pending = cur.Stream+deltaSuffix, added
-	return outputCursor{cursor: cur, Base: p.deltaBase.seq, Dropped: dropped}, true
+	cur.Stream, cur.Pending = cur.Stream+consumerecord.DeltaSuffix, added
+	return consumerecord.OutputCursor{Cursor: cur, Base: p.deltaBase.seq, Dropped: dropped}, true
 }
 
 // retainsBase reports whether the output stream keeps a base long enough for a takeover: for at least half its max_age. Limits
@@ -94,17 +92,17 @@ func (oc *outputCommitter) retainsBase(b deltaBase) bool {
 
 // expand returns the full form of an output cursor. ok is false if the stream's limits have removed its base. The caller then
 // falls back on the cursor in the bucket, as it does when they have removed all output cursors.
-func (oc *outputCommitter) expand(ctx context.Context, stored outputCursor) (cur cursor, ok bool, err error) {
-	cur = stored.cursor
-	if !cur.isDelta {
+func (oc *outputCommitter) expand(ctx context.Context, stored consumerecord.OutputCursor) (cur consumerecord.Cursor, ok bool, err error) {
+	cur = stored.Cursor
+	if !cur.IsDelta {
 		return cur, true, nil
 	}
 	m, err := oc.client.getMsg(ctx, map[string]any{"seq": stored.Base})
 	if err != nil {
 		return cur, false, err
 	}
-	base, ok := parseCursor(m.Data)
-	if !ok || base.isDelta {
+	base, ok := consumerecord.ParseCursor(m.Data)
+	if !ok || base.IsDelta {
 		info, err := oc.client.info(ctx)
 		if err == nil && stored.Base >= info.State.FirstSeq {
 			err = fmt.Errorf("message %d of stream %s has a part of the group's progress, and cannot be read; if it was deleted, purge the subjects %s.* to resume from the progress in the bucket",
@@ -118,6 +116,6 @@ func (oc *outputCommitter) expand(ctx context.Context, stored outputCursor) (cur
 			pending = append(pending, k)
 		}
 	}
-	cur.setPosition(cur.upto(), pending)
+	cur.SetPosition(cur.Position(), pending)
 	return cur, true, nil
 }

@@ -3,6 +3,8 @@ package consume
 import (
 	"container/heap"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 )
 
 // A partition is the state of one partition at its owner. If the member loses the partition and gets it
@@ -113,13 +115,13 @@ type ownerState struct {
 	token          uint64        // the fencing token under which the cursor was loaded; every write of the cursor is tied to it
 	tokenCheckedAt time.Time     // when the token was last found to be valid
 	skips          skipTracker
-	metadata       cursor        // the fields of the cursor other than its position
-	saveSem        chan struct{} // capacity 1: full while the cursor is being saved
-	savesStarted   uint64        // numbers the saves
-	lastGoodSave   uint64        // the number of the last successful one; guarded by saveSem
+	metadata       consumerecord.Cursor // the fields of the cursor other than its position
+	saveSem        chan struct{}        // capacity 1: full while the cursor is being saved
+	savesStarted   uint64               // numbers the saves
+	lastGoodSave   uint64               // the number of the last successful one; guarded by saveSem
 	// lastSaved is the cursor in the bucket. It is nil if the cursor must be saved even if it has not
 	// changed.
-	lastSaved *cursor
+	lastSaved *consumerecord.Cursor
 	// replaced means that the member has reloaded the partition, perhaps because the stream has lost its
 	// end. New messages may then reuse sequences that this state has passed, so its cursor must not be
 	// saved.
@@ -131,12 +133,12 @@ type ownerState struct {
 	redeliverAfter map[uint64]time.Time
 
 	// The fields below are used only with an output.
-	uncommitted       []handledMsg // in the order in which they were handled
-	committed         cursor       // the cursor in the output stream
-	committedSeq      uint64       // no later message has committed outputs
-	sealSeq           uint64       // like committedSeq, but starts at 0 if the loaded cursor was not sealed
-	outputCursorSeq   uint64       // the sequence of committed in the output stream
-	outputCursorCount int          // how many output cursors were built; see rollupEvery
+	uncommitted       []handledMsg         // in the order in which they were handled
+	committed         consumerecord.Cursor // the cursor in the output stream
+	committedSeq      uint64               // no later message has committed outputs
+	sealSeq           uint64               // like committedSeq, but starts at 0 if the loaded cursor was not sealed
+	outputCursorSeq   uint64               // the sequence of committed in the output stream
+	outputCursorCount int                  // how many output cursors were built; see rollupEvery
 	deltaBase         deltaBase
 	discarded         bool // nothing more may be committed
 }

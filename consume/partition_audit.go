@@ -6,7 +6,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 )
 
 const (
@@ -22,8 +22,8 @@ const (
 // because the stream may have had another one for a moment.
 type partitionAudit struct {
 	token  uint64 // under which this member owns partition 0
-	record wire.Audit
-	stored wire.Audit
+	record consumerecord.Audit
+	stored consumerecord.Audit
 	dueAt  time.Time // when headers are next read
 }
 
@@ -48,13 +48,14 @@ func (c *Consumer) auditLoop() {
 
 // loadAudit returns an audit that is not due yet, so that a member that has just started spends its time on the backlog.
 func (c *Consumer) loadAudit(token uint64) (*partitionAudit, error) {
-	data, err := c.group.Get(c.ctx, wire.ValueAudit)
+	data, err := c.group.Get(c.ctx, consumerecord.AuditName)
 	if err != nil {
 		return nil, err
 	}
 	audit := &partitionAudit{token: token, dueAt: time.Now().Add(auditInterval)}
-	if json.Unmarshal(data, &audit.record) != nil { // there is none yet
-		audit.record = wire.Audit{Created: c.start.Created, Seq: c.start.Seq}
+	audit.record = consumerecord.ParseAudit(data)
+	if audit.record == (consumerecord.Audit{}) { // there is none yet
+		audit.record = consumerecord.Audit{Created: c.start.Created, Seq: c.start.Seq}
 	}
 	audit.stored = audit.record
 	return audit, nil
@@ -68,7 +69,7 @@ func (c *Consumer) continueAudit(audit *partitionAudit) error {
 		return err
 	}
 	if r := &audit.record; !r.Created.Equal(info.Created) {
-		if !wasRestored(info, time.Time{}) {
+		if !consumerecord.WasRestored(info, time.Time{}) {
 			r.Seq = 0
 		}
 		r.Created = info.Created
@@ -89,7 +90,7 @@ func (c *Consumer) continueAudit(audit *partitionAudit) error {
 	}
 	data, err := json.Marshal(audit.record)
 	if err == nil {
-		err = c.group.PutWithToken(c.ctx, 0, audit.token, wire.ValueAudit, data)
+		err = c.group.PutWithToken(c.ctx, 0, audit.token, consumerecord.AuditName, data)
 	}
 	if err == nil {
 		audit.stored = audit.record
@@ -115,7 +116,7 @@ func (f *auditFinding) add(m *Message) {
 func (c *Consumer) auditHeaders(audit *partitionAudit, info *jetstream.StreamInfo) (complete bool, err error) {
 	var missing, wrong auditFinding
 	read, numberings := 0, numberingsOf(info.Config, c.cfg.PartitionToken)
-	err = c.input.readHeaders(c.ctx, audit.record.Seq, c.start.Filter.subjects(), c.cfg.KeyToken, false, func(m *Message, _ uint64) bool {
+	err = c.input.readHeaders(c.ctx, audit.record.Seq, c.start.Filter.AllSubjects(), c.cfg.KeyToken, false, func(m *Message, _ uint64) bool {
 		if part := c.partitionOf(m); part == noPartition {
 			missing.add(m)
 			audit.record.LastInvalid = m.Sequence

@@ -2,6 +2,13 @@ package consume
 
 import "context"
 
+const (
+	// maxPendingKeys limits the pending keys of a cursor. Each takes about pendingKeyBytes in an output
+	// stream.
+	maxPendingKeys  = 200
+	pendingKeyBytes = 256
+)
+
 // storedPendingKeyBytes is the space that is assumed for a pending key in the bucket. With its sequences and its last error,
 // a key has up to about 500 bytes, and the bucket keeps the previous version of a large record for its readers.
 const storedPendingKeyBytes = 1024

@@ -43,7 +43,7 @@ func (c *Consumer) startPreload(keys []*keyQueue) {
 	}
 	c.wg.Go(func() {
 		defer close(done)
-		if err := c.preload(wanted, c.start.Filter.subjectsOf(slices.Sorted(maps.Keys(parts)))); err != nil {
+		if err := c.preload(wanted, subjectsOf(c.start.Filter, slices.Sorted(maps.Keys(parts)))); err != nil {
 			c.cfg.Logger.Debug("cannot read the messages of waiting keys in bulk", "stream", c.cfg.Stream, "err", err)
 		}
 	})
@@ -52,7 +52,7 @@ func (c *Consumer) startPreload(keys []*keyQueue) {
 // preloadSpread returns how many sequences a preload for keys may pass for each message that it needs. In a partitioned
 // stream, it reads only the partitions of these keys, so it passes the other sequences without cost.
 func (c *Consumer) preloadSpread(keys []*keyQueue) uint64 {
-	if !c.start.Filter.partitioned() || len(keys) == 0 {
+	if !c.start.Filter.Partitioned() || len(keys) == 0 {
 		return maxPreloadSpread
 	}
 	parts := map[*partition]bool{}

@@ -33,7 +33,7 @@ func TestSlowConnection(t *testing.T) {
 
 // On a cluster the first request of a consumer can get lost. The reader notices that it hears
 // nothing, and starts a new consumer.
-func TestRequestLost(t *testing.T) {
+func TestReaderRecoversFromLostPullRequest(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(10, 7)
 		var asked atomic.Int32
@@ -50,7 +50,7 @@ func TestRequestLost(t *testing.T) {
 }
 
 // Messages that the stream's limits delete before anybody has read them are counted.
-func TestLost(t *testing.T) {
+func TestMessagesDeletedUnreadAreCounted(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(10, 1)
 		a := b.join("a", Config{}, nil)

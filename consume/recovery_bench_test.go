@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -129,7 +130,7 @@ func BenchmarkRecoveryCrash(b *testing.B) {
 				r.crashWithBacklog(Config{Group: "crash", Attempts: tt.attempts})
 				results := map[string]float64{}
 				var writes atomic.Int64
-				natstest.Subscribe(b, r.js.Conn(), "$KV.*.d.crash."+cursorKey(7), func(*nats.Msg) { writes.Add(1) })
+				natstest.Subscribe(b, r.js.Conn(), "$KV.*.d.crash."+consumerecord.CursorName(7), func(*nats.Msg) { writes.Add(1) })
 				for _, group := range []string{"crash", "calm"} {
 					link, service := r.s.Link(), newDownstream(backlog)
 					link.Delay(5 * time.Millisecond)

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -30,7 +31,7 @@ func TestBacklogAfterCrash(t *testing.T) {
 			a.link.Cut()
 			defer a.link.Heal()
 			var writes atomic.Int32
-			natstest.Subscribe(t, b.js.Conn(), "$KV.*.d.g."+cursorKey(7), func(*nats.Msg) { writes.Add(1) })
+			natstest.Subscribe(t, b.js.Conn(), "$KV.*.d.g."+consumerecord.CursorName(7), func(*nats.Msg) { writes.Add(1) })
 			link := s.Link()
 			link.Delay(5 * time.Millisecond)
 			cfg.Stream, cfg.Group, cfg.KeyToken = "ORDERS", "g", 2

@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -53,7 +54,7 @@ func TestRetryArrivesDuringMove(t *testing.T) {
 		if formerCalls.Load() != 0 || nextCalls.Load() != 1 {
 			t.Errorf("the former owner made %d attempts and the next one %d, want 0 and 1", formerCalls.Load(), nextCalls.Load())
 		}
-		if e, err := next.bucket.Get(t.Context(), requestsKey("g")); err != nil || e.Value != nil {
+		if e, err := next.bucket.Get(t.Context(), consumerecord.RequestsKey("g")); err != nil || e.Value != nil {
 			t.Errorf("the requests are %s, %v, want none", e.Value, err)
 		}
 	})
@@ -68,7 +69,7 @@ func TestRetryArrivesAtLostPartition(t *testing.T) {
 		w.mu.Lock()
 		p.token--
 		w.mu.Unlock()
-		if _, done := w.admin.applyRequest(adminRequest{ID: "x", Seq: 2, Key: "ada", Retry: true}); done {
+		if _, done := w.admin.applyRequest(consumerecord.Request{ID: "x", Seq: 2, Key: "ada", Retry: true}); done {
 			t.Error("the former owner removes the request")
 		}
 	})

@@ -5,9 +5,10 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"strings"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 )
 
 const (
@@ -17,7 +18,12 @@ const (
 	reportTTL      = time.Hour
 	// maxReportedKeys is how many stuck keys a report names.
 	maxReportedKeys = 20
+	// maxFailureBytes limits the text of a stored error. The status of a pending key has half as much.
+	maxFailureBytes = 256
 )
+
+// truncate returns at most the first n bytes of text, without invalid UTF-8.
+func truncate(text string, n int) string { return strings.ToValidUTF8(text[:min(len(text), n)], "") }
 
 // lastReport is the report that the member has stored last for package status.
 type lastReport struct {
@@ -66,7 +72,7 @@ func (c *Consumer) storeReport(ctx context.Context) {
 }
 
 // addHealth adds the lasting failure, the warning about settings and the lost messages to a report. The caller holds c.lastReport.sem.
-func (c *Consumer) addHealth(r *wire.Report) {
+func (c *Consumer) addHealth(r *consumerecord.Report) {
 	stats := c.Stats()
 	if losses := stats.Lost + stats.PossiblyLost; losses > c.lastReport.losses {
 		c.lastReport.losses, c.lastReport.lostAt = losses, time.Now().UTC()
@@ -76,9 +82,9 @@ func (c *Consumer) addHealth(r *wire.Report) {
 }
 
 // addSkip notes the last skip of a partition in a report.
-func (c *Consumer) addSkip(r *wire.Report, k *Skip) {
+func (c *Consumer) addSkip(r *consumerecord.Report, k *consumerecord.Skip) {
 	key := truncate(keyOf(k.Subject, c.cfg.KeyToken), maxFailureBytes)
-	skip := &wire.Stuck{Key: key, Sequence: k.Sequence, Attempts: k.Attempts, Since: k.Time, Failure: k.Failure}
+	skip := &consumerecord.Stuck{Key: key, Sequence: k.Sequence, Attempts: k.Attempts, Since: k.Time, Failure: k.Failure}
 	if r.Skip == nil || k.Time.After(r.Skip.Since) {
 		r.Skip, r.SkipRequested = skip, k.Requested
 	}
@@ -89,9 +95,9 @@ func (c *Consumer) addSkip(r *wire.Report, k *Skip) {
 
 // buildReport returns the report for the messages that the member has read. unread counts the partitions by
 // their read position.
-func (c *Consumer) buildReport() (r wire.Report, unread map[uint64]uint64) {
-	r = wire.Report{PID: string(c.node.PID()), Inc: c.node.Incarnation(), Group: c.cfg.Group, Stream: c.cfg.Stream, DeadLetter: c.cfg.DeadLetter}
-	r.Key = wire.KeyReport(r.PID, r.Group)
+func (c *Consumer) buildReport() (r consumerecord.Report, unread map[uint64]uint64) {
+	r = consumerecord.Report{PID: string(c.node.PID()), Inc: c.node.Incarnation(), Group: c.cfg.Group, Stream: c.cfg.Stream, DeadLetter: c.cfg.DeadLetter}
+	r.Key = consumerecord.ReportKey(r.PID, r.Group)
 	unread, now, old := map[uint64]uint64{}, time.Now(), c.bucket.Level() < levelPendingKeys
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -107,11 +113,11 @@ func (c *Consumer) buildReport() (r wire.Report, unread map[uint64]uint64) {
 			}
 			r.Behind += waiting
 			if k, ok := q.stuckRedelivery(p.pos(), now); ok {
-				r.Stuck = append(r.Stuck, wire.Stuck(k))
+				r.Stuck = append(r.Stuck, k)
 			} else if q.stuck(now) {
-				status := keyStatus{Failures: q.failures, Failure: q.failure, Since: q.firstAttemptAt, Waiting: waiting}
+				status := consumerecord.KeyStatus{Failures: q.failures, Failure: q.failure, Since: q.firstAttemptAt, Waiting: waiting}
 				inflight := p.suspects[q.firstSeq()]
-				r.Stuck = append(r.Stuck, wire.Stuck(newStuck(truncate(q.key, maxFailureBytes), q.firstSeq(), status, inflight)))
+				r.Stuck = append(r.Stuck, newStuck(truncate(q.key, maxFailureBytes), q.firstSeq(), status, inflight))
 			}
 		}
 		if len(r.Stuck) > before && p.pendingWeight >= c.sched.maxPendingKeys && (len(p.ready) > 0 || p.parked) {
@@ -128,7 +134,7 @@ func (c *Consumer) buildReport() (r wire.Report, unread map[uint64]uint64) {
 	if !r.SkipRequested { // it is the same as r.Skip
 		r.AutoSkip = nil
 	}
-	slices.SortFunc(r.Stuck, func(a, b wire.Stuck) int { return cmp.Compare(a.Sequence, b.Sequence) })
+	slices.SortFunc(r.Stuck, func(a, b consumerecord.Stuck) int { return cmp.Compare(a.Sequence, b.Sequence) })
 	r.Keys, r.Stuck = len(r.Stuck), r.Stuck[:min(len(r.Stuck), maxReportedKeys)]
 	return r, unread
 }

@@ -2,10 +2,10 @@ package consume
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
@@ -17,8 +17,8 @@ type requestServer struct {
 	watch *kv.Watch // of the record with the group's requests
 
 	// memberEnv.mu guards the fields below.
-	requests      []adminRequest
-	lastExpedited adminRequest // the last request that has ended a backoff; a skip request does so only once
+	requests      []consumerecord.Request
+	lastExpedited consumerecord.Request // the last request that has ended a backoff; a skip request does so only once
 }
 
 // A requestHost is what a requestServer needs from the Consumer. The server holds memberEnv.mu during each call, except for
@@ -33,7 +33,7 @@ type requestHost interface {
 // watchRequests starts to watch and serve the group's requests. It reads them before any handler starts,
 // because a request may concern a message that crashes its process.
 func (s *requestServer) watchRequests(ctx context.Context) (err error) {
-	s.watch, err = s.bucket.WatchRecord(s.ctx, requestsKey(s.cfg.Group))
+	s.watch, err = s.bucket.WatchRecord(s.ctx, consumerecord.RequestsKey(s.cfg.Group))
 	if err != nil {
 		return err
 	}
@@ -70,20 +70,19 @@ func (s *requestServer) serveRequests() {
 }
 
 // readRequests returns the group's requests, as far as the watch has seen them.
-func (s *requestServer) readRequests() []adminRequest {
+func (s *requestServer) readRequests() []consumerecord.Request {
 	changed, _ := s.watch.Take()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, e := range changed {
-		s.requests = nil
-		_ = json.Unmarshal(e.Value, &s.requests) // a missing record is an empty list
+		s.requests = consumerecord.ParseRequests(e.Value)
 	}
 	return s.requests
 }
 
 // serveRequest takes the next step for a request, if this member has its partition, and removes the request
 // when it is done.
-func (s *requestServer) serveRequest(req adminRequest) error {
+func (s *requestServer) serveRequest(req consumerecord.Request) error {
 	p, done := s.applyRequest(req)
 	if !done {
 		return nil
@@ -95,19 +94,19 @@ func (s *requestServer) serveRequest(req adminRequest) error {
 		s.mu.Lock()
 		w := p.lastSaved
 		s.mu.Unlock()
-		if err != nil || w == nil || !w.covers(req.key(), req.Seq) && !req.Retry || req.Retry && !slices.Contains(w.Retried, req.ID) {
+		if err != nil || w == nil || !w.Covers(req.ExactKey(), req.Seq) && !req.Retry || req.Retry && !slices.Contains(w.Retried, req.ID) {
 			return err
 		}
 	}
-	return editRequests(ctx, s.bucket, s.cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
-		return slices.DeleteFunc(list, func(other adminRequest) bool { return other.ID == req.ID }), nil
+	return editRequests(ctx, s.bucket, s.cfg.Group, func(list []consumerecord.Request) ([]consumerecord.Request, error) {
+		return slices.DeleteFunc(list, func(other consumerecord.Request) bool { return other.ID == req.ID }), nil
 	})
 }
 
 // applyRequest cancels, expedites or redelivers the message of a request, and reports whether the request
 // is done. If it also returns a partition, the request must remain until that partition's stored cursor
 // shows the result.
-func (s *requestServer) applyRequest(req adminRequest) (_ *partition, done bool) {
+func (s *requestServer) applyRequest(req consumerecord.Request) (_ *partition, done bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.host.startWorker()
@@ -122,8 +121,8 @@ func (s *requestServer) applyRequest(req adminRequest) (_ *partition, done bool)
 			return nil, false // until the attempt is over
 		}
 	}
-	part := partitionOf(req.key(), len(s.sched.partitions))
-	if s.start.Filter.partitioned() {
+	part := partitionOf(req.ExactKey(), len(s.sched.partitions))
+	if s.start.Filter.Partitioned() {
 		part = req.Partition
 	}
 	if part < 0 || part >= len(s.sched.partitions) { // no member could ever carry it out
@@ -133,8 +132,8 @@ func (s *requestServer) applyRequest(req adminRequest) (_ *partition, done bool)
 	if p == nil || s.isLost(p) { // the owner may know more
 		return nil, false
 	}
-	q := p.keys[req.key()]
-	unhandled, hasStraggler := req.Seq > p.pos() || q != nil && q.firstSeq() <= req.Seq, q != nil && q.straggler != nil || s.host.hasStraggler(req.key())
+	q := p.keys[req.ExactKey()]
+	unhandled, hasStraggler := req.Seq > p.pos() || q != nil && q.firstSeq() <= req.Seq, q != nil && q.straggler != nil || s.host.hasStraggler(req.ExactKey())
 	if unhandled && q != nil && q.backingOff && q.backoffTimer != nil && (req.Retry || q.firstSeq() == req.Seq && s.lastExpedited != req) && q.backoffTimer.Stop() {
 		s.lastExpedited = req
 		s.sched.endBackoff(q)
@@ -144,10 +143,10 @@ func (s *requestServer) applyRequest(req adminRequest) (_ *partition, done bool)
 		return p, !unhandled
 	case hasStraggler || slices.ContainsFunc(p.uncommitted, func(h handledMsg) bool { return h.skip.Seq == req.Seq }):
 		return nil, false // it is not decided yet whether the message is skipped
-	case unhandled || !p.skips.list.mayContain(req.Seq):
+	case unhandled || !p.skips.list.MayContain(req.Seq):
 		return nil, true // every owner retries an unhandled message, and one that has succeeded needs no retry
 	case !time.Now().Before(p.redeliverAfter[req.Seq]):
-		s.sched.queueRedelivery(p, req.key(), req.Seq)
+		s.sched.queueRedelivery(p, req.ExactKey(), req.Seq)
 	}
 	return nil, false
 }
@@ -157,28 +156,30 @@ func (s *requestServer) hasRequests() bool { return len(s.requests) > 0 }
 
 // skipRequested reports whether somebody has asked to skip a message. The caller holds s.mu.
 func (s *requestServer) skipRequested(m *Message) bool {
-	return slices.ContainsFunc(s.requests, func(req adminRequest) bool { return !req.Retry && req.Seq == m.Sequence && req.Time.Equal(m.Time) })
+	return slices.ContainsFunc(s.requests, func(req consumerecord.Request) bool {
+		return !req.Retry && req.Seq == m.Sequence && req.Time.Equal(m.Time)
+	})
 }
 
 // countAttempt adds n to the attempts of the retry request for a work item. It returns that request, or the
 // zero value if none is outstanding. It also removes from the cursor's Retried list the requests that the
 // bucket no longer has.
-func (s *requestServer) countAttempt(item workItem, n int) (req adminRequest, err error) {
+func (s *requestServer) countAttempt(item workItem, n int) (req consumerecord.Request, err error) {
 	s.mu.Lock()
 	done := item.queue.partition.metadata.Retried // applyRequest may have seen a request that one of these has replaced
 	s.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.ctx), requestTimeout)
 	defer cancel()
-	var before adminRequest
+	var before consumerecord.Request
 	var gone []string
-	err = editRequests(ctx, s.bucket, s.cfg.Group, func(list []adminRequest) ([]adminRequest, error) {
+	err = editRequests(ctx, s.bucket, s.cfg.Group, func(list []consumerecord.Request) ([]consumerecord.Request, error) {
 		gone = slices.DeleteFunc(slices.Clone(done), func(id string) bool {
-			return slices.ContainsFunc(list, func(other adminRequest) bool { return other.ID == id })
+			return slices.ContainsFunc(list, func(other consumerecord.Request) bool { return other.ID == id })
 		})
-		i := slices.IndexFunc(list, func(other adminRequest) bool {
+		i := slices.IndexFunc(list, func(other consumerecord.Request) bool {
 			return other.Retry && other.Seq == item.seq && !slices.Contains(done, other.ID)
 		})
-		req = adminRequest{}
+		req = consumerecord.Request{}
 		if i >= 0 {
 			if before.ID != list[i].ID { // otherwise this is a retry of a write that may have been stored, and must not count twice
 				before = list[i]

@@ -106,7 +106,7 @@ func TestRevokeRetriesCursorWrite(t *testing.T) {
 
 // When a member is cut off, the contexts of its handlers end before another has its partitions.
 // Nothing is lost; what was handled since the last save is handled again.
-func TestCutOff(t *testing.T) {
+func TestHandlersAreCanceledBeforeTakeover(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		ended := make(chan time.Time, 1)
 		a := b.join("a", Config{}, func(ctx context.Context, m *Message) error {

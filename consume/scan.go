@@ -154,7 +154,7 @@ func (c *Consumer) searchGap(ctx context.Context, lead *gapSearch, searches map[
 	for k := range searches {
 		parts[k.part] = true
 	}
-	filters := c.start.Filter.subjectsOf(slices.Sorted(maps.Keys(parts)))
+	filters := subjectsOf(c.start.Filter, slices.Sorted(maps.Keys(parts)))
 	to, n, ended := lead.after, 0, true
 	err = c.input.readHeaders(ctx, lead.after, filters, c.cfg.KeyToken, false, func(m *Message, _ uint64) bool {
 		if search := searches[searchKey{c.partitionOf(m), m.Key}]; search != nil && !search.full && search.after < m.Sequence && m.Sequence <= search.upto {

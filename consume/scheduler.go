@@ -3,6 +3,8 @@ package consume
 import (
 	"cmp"
 	"slices"
+
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 )
 
 // A scheduler decides which messages are read, which key a worker gets next, and how far each partition is
@@ -14,15 +16,15 @@ import (
 //
 // These sequences of the input stream mark the progress:
 //
-//	cursor.Seq                stored  all messages of the partition up to here are handled
-//	cursor.Upto               stored  so are those up to here, except the pending keys'; no later one is
-//	streamTail.Last           stored  the newest message that the member has read; it detects a truncation
-//	startRecord.Seq           stored  a partition without a cursor starts after it
+//	Cursor.Seq                stored  all messages of the partition up to here are handled
+//	Cursor.Upto               stored  so are those up to here, except the pending keys'; no later one is
+//	StreamTail.Last           stored  the newest message that the member has read; it detects a truncation
+//	Start.Seq                 stored  a partition without a cursor starts after it
 //	streamReader.pos          memory  the reader has passed all messages up to here
 //	scheduler.highestRead     memory  the highest streamReader.pos so far; it serves to count lost messages
 //	partition.readSeq         memory  the partition knows of its messages up to here, or up to its reader's pos
 //	partition.highestStarted  memory  the newest message that a worker has taken
-//	partition.savedSeq        memory  cursor.Upto in the bucket
+//	partition.savedSeq        memory  Cursor.Upto in the bucket
 //	partition.committedSeq    memory  the newest message whose outputs are committed
 //	partition.sealSeq         memory  the same, as far as release 0.2.0 would store these outputs again
 //	partition.trackUpTo       memory  the end of the stream when the partition came from a crashed member
@@ -67,7 +69,7 @@ func (s *scheduler) seqsPerKey() int {
 
 // addPartition adds a partition that is handled up to upto, except for the pending keys. The caller must call endBackoff
 // for those that have failed or have a backoff.
-func (s *scheduler) addPartition(part int, upto uint64, pending []pendingKey) *partition {
+func (s *scheduler) addPartition(part int, upto uint64, pending []consumerecord.PendingKey) *partition {
 	p := &partition{id: part, keys: map[string]*keyQueue{}, readSeq: upto, highestStarted: upto, savedSeq: upto}
 	s.partitions[part], s.needsReaders = p, true
 	for _, k := range pending {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -30,7 +31,7 @@ type simulation struct {
 	deleted       map[uint64]bool
 	broken        map[string]bool // keys whose handlers fail
 
-	stored  [simParts]cursor
+	stored  [simParts]consumerecord.Cursor
 	owner   [simParts]*simMember
 	peers   []*simMember
 	done    map[uint64]bool     // handled or skipped at least once
@@ -74,8 +75,8 @@ func (sim *simulation) fault(format string, args ...any) {
 func (sim *simulation) give(part int, member *simMember) {
 	cur := sim.stored[part]
 	sim.owner[part] = member
-	l := member.sched.addPartition(part, cur.upto(), cur.Pending)
-	l.committedSeq = cur.upto()
+	l := member.sched.addPartition(part, cur.Position(), cur.Pending)
+	l.committedSeq = cur.Position()
 	l.inherit(cur, uint64(len(sim.stream)), simParts, sim.attempts)
 }
 
@@ -197,7 +198,7 @@ func (sim *simulation) work(member *simMember) {
 		sim.crash(member)
 		return
 	}
-	member.busy, q.inflight = slices.Delete(member.busy, i, i+1), inflightMsg{}
+	member.busy, q.inflight = slices.Delete(member.busy, i, i+1), consumerecord.InflightMsg{}
 	if q == member.solo {
 		member.solo = nil
 		sim.store(q.partition, 0)
@@ -275,7 +276,7 @@ func (sim *simulation) store(p *partition, n int) {
 		sim.fault("a record has %d open keys", len(cur.Pending))
 	}
 	cur.Busy, cur.Inflight = p.handlerStarted && !p.removed, p.inflightMsgs(cur.Seq)
-	sim.stored[p.id], p.uncommitted, p.savedSeq, p.dirty = cur, p.uncommitted[n:], cur.upto(), n < len(p.uncommitted)
+	sim.stored[p.id], p.uncommitted, p.savedSeq, p.dirty = cur, p.uncommitted[n:], cur.Position(), n < len(p.uncommitted)
 }
 
 // move gives a partition to p, when the handlers of its owner have returned.
@@ -359,7 +360,7 @@ func (sim *simulation) run() {
 		sim.store(l, len(l.uncommitted))
 	}
 	for i, key := range sim.stream {
-		if seq := uint64(i + 1); sim.output && sim.stored[simPart(key)].covers(key, seq) && !sim.outputs[seq] && !sim.deleted[seq] {
+		if seq := uint64(i + 1); sim.output && sim.stored[simPart(key)].Covers(key, seq) && !sim.outputs[seq] && !sim.deleted[seq] {
 			sim.fault("message %d has no output", seq)
 		}
 	}
@@ -389,7 +390,7 @@ func TestSchedulerSimulation(t *testing.T) {
 }
 
 // If all readers are taken, a partition shares one that is behind it, however far, and never one that is ahead.
-func TestAllReadersTaken(t *testing.T) {
+func TestPartitionSharesOnlyAReaderBehindIt(t *testing.T) {
 	s := scheduler{partitions: make([]*partition, maxReaders+2)}
 	for part := range maxReaders {
 		s.addPartition(part, uint64(1000*(part+1)), nil)

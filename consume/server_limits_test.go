@@ -55,7 +55,7 @@ func TestOutputWithinLimits(t *testing.T) {
 
 // The server's limit for batches falls after a handler has published more than that. The handler fails until the limit
 // rises again.
-func TestOutputLimitMoves(t *testing.T) {
+func TestHandlerFailsWhileBatchLimitIsTooLow(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		allow := func(most int) {
 			s.Stop()

@@ -3,7 +3,6 @@ package consume
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -73,34 +72,6 @@ func TestRetryOnlySkipped(t *testing.T) {
 			b.awaitAll(cfg)
 			w.stop()
 		})
-	}
-}
-
-// A full list, or a cursor of an earlier release, leaves it open which of the older messages were skipped.
-func TestSkipListUnlisted(t *testing.T) {
-	var full skipList
-	for _, seq := range []uint64{3, 9, 6} {
-		full.apply(skipChange{Seq: seq}, 2)
-	}
-	for _, tt := range []struct {
-		name string
-		r    cursor
-		want []uint64
-	}{
-		{"a full list", cursor{Seq: 10, Skips: 3, Skipped: &full}, []uint64{1, 2, 3, 6, 9}},
-		{"a stream that has lost its end", cursor{Seq: 7, Skips: 3, Skipped: &full}, []uint64{1, 2, 3, 6}},
-		{"one skip by 0.3.0", cursor{Seq: 4, Skips: 1, Skip: &Skip{Sequence: 3}}, []uint64{3}},
-		{"two skips by 0.3.0", cursor{Seq: 4, Skips: 2, Skip: &Skip{Sequence: 3}}, []uint64{1, 2, 3, 4}},
-	} {
-		var got []uint64
-		for seq := uint64(1); seq <= 10; seq++ {
-			if tt.r.skipped().mayContain(seq) {
-				got = append(got, seq)
-			}
-		}
-		if !slices.Equal(got, tt.want) {
-			t.Errorf("%s: %v may be skipped, want %v", tt.name, got, tt.want)
-		}
 	}
 }
 

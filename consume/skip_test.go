@@ -79,7 +79,7 @@ func (b *fixture) checkStatus(ok func(status.Stream) bool) {
 }
 
 // A message is not skipped while its dead letter cannot be stored. A request waits for a member.
-func TestDeadLetterFirst(t *testing.T) {
+func TestSkipWaitsForDeadLetter(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.stream("DEAD", "dead.*")
 		cfg := Config{DeadLetter: "DEAD", Attempts: 1}
@@ -116,7 +116,7 @@ func (a lazyError) Error() string { return a() }
 
 // A message whose handler fails is retried and holds up those behind it. After Attempts it is
 // skipped, and that is told. The text of the handler's error is read while no lock is held.
-func TestAttempts(t *testing.T) {
+func TestMessageIsSkippedAfterItsAttempts(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(20, 2)
 		var self atomic.Pointer[testMember]

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -39,7 +40,7 @@ func (g *soloGate) isFinalAttempt(m *Message) bool {
 //     to one before.
 //
 // The caller holds g.mu.
-func (g *soloGate) admit(q *keyQueue, inflight inflightMsg, final bool) bool {
+func (g *soloGate) admit(q *keyQueue, inflight consumerecord.InflightMsg, final bool) bool {
 	taken, slow, begun := g.solo != nil, false, false
 	for _, other := range g.host.runningKeys() {
 		age := time.Since(other.takenAt)
@@ -64,8 +65,9 @@ func (g *soloGate) admit(q *keyQueue, inflight inflightMsg, final bool) bool {
 	return q.besideSlow
 }
 
-// isolate waits for the handlers that have just started, and saves that m, the first message of q, runs
-// alone. The caller must call end when the handler has returned.
+// isolate prepares the attempt at m, the first message of q, in which it runs alone. It waits for the handlers that have
+// just started. It then marks m as alone in the stored cursor, so that the next owner blames a crash on m.
+// The caller must call end when the handler has returned.
 func (g *soloGate) isolate(q *keyQueue, m *Message) (end func()) {
 	for g.ctx.Err() == nil && !g.tryMarkAlone(q) {
 		pause.For(g.ctx, time.Millisecond)

@@ -14,7 +14,7 @@ import (
 
 // Two members begin a group at once, and a message comes between their looks at the stream. The one whose record comes
 // too late takes the start of the other.
-func TestStartOfAnother(t *testing.T) {
+func TestConcurrentFirstMembersAgreeOnStart(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		link := b.s.Link()
 		link.Delay(10 * time.Millisecond)
@@ -31,9 +31,9 @@ func TestStartOfAnother(t *testing.T) {
 
 // A new group begins where Start says, and within 0.2 s. Later members begin where the group is. The node has only the
 // program's connection, as in a unit test.
-func TestStart(t *testing.T) {
+func TestNewGroupBeginsAtStart(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
-		b.node("raises") // TestRequestsOfAStart is about level 2
+		b.node("raises") // TestNewGroupStartsWithFewRequests is about level 2
 		n := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Conn: b.s.Connect()}))(t)
 		defer n.Leave(natstest.Within(t, time.Hour))
 		b.publish(3, 1)

@@ -4,55 +4,27 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"time"
 	"unicode/utf8"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nuid"
 
-	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 const (
 	// stragglerAfter is how long a move of a partition waits for a handler.
 	stragglerAfter = 200 * time.Millisecond
-	// These limit how long the bucket keeps a stragglerResult, and its size.
+	// These limit how long the bucket keeps a StragglerResult, and its size.
 	stragglerResultTTL      = 24 * time.Hour
 	maxStragglerResultBytes = 100 << 10
 )
 
 // errStraggler means that the partition has moved while the handler ran.
 var errStraggler = errors.New("the partition has moved while the handler ran")
-
-// A straggler identifies a handler that is still running at a partition's former owner: the partition has
-// moved without waiting for it. To keep the key in order, later owners do not handle it until the former
-// owner has stored a stragglerResult, or its incarnation has ended.
-type straggler struct {
-	PID fabric.PID `json:"pid"`
-	Inc uint64     `json:"inc"`
-	ID  string     `json:"id"` // names the result; one message can become a straggler twice under one token
-}
-
-// A stragglerResult tells the partition's owner that a straggler has returned.
-type stragglerResult struct {
-	Handled bool        `json:"handled"`
-	Time    time.Time   `json:"time,omitzero"` // of the message
-	Outputs []outputMsg `json:"outputs,omitempty"`
-}
-
-// An outputMsg is a message that a straggler has published. The partition's owner commits it.
-type outputMsg struct {
-	Subject string `json:"subject"`
-	Data    []byte `json:"data"`
-}
-
-func (c *Consumer) stragglerResultKey(st *straggler, seq uint64) string {
-	return lease.KeyValue(c.cfg.Group, fmt.Sprintf("done-%s-%d", st.ID, seq))
-}
 
 // detachStragglers turns the slow handlers of revoked partitions into stragglers, so that the partitions
 // can move. It returns their keys. The caller holds c.mu.
@@ -67,7 +39,7 @@ func (c *Consumer) detachStragglers() (list []*keyQueue) {
 			continue
 		}
 		exit := inside.Host(c.node).Session.Enter() // the node must not report that it has left while the handler runs
-		q.straggler, q.stragglerDone, q.inflight = &straggler{c.node.PID(), inc, nuid.Next()}, exit, inflightMsg{}
+		q.straggler, q.stragglerDone, q.inflight = &consumerecord.Straggler{PID: string(c.node.PID()), Inc: inc, ID: nuid.Next()}, exit, consumerecord.InflightMsg{}
 		c.stragglerKeys[q.key] = true
 		c.sched.release(q, postponed, true)
 		c.sched.running++ // its worker is still busy
@@ -81,10 +53,10 @@ func (c *Consumer) detachStragglers() (list []*keyQueue) {
 
 // storeStragglerResult stores the result of a straggler. The key waits for it, so the write is retried
 // until the incarnation has ended.
-func (c *Consumer) storeStragglerResult(st *straggler, m *Message, handled bool) {
-	r := stragglerResult{Handled: handled, Time: m.Time}
+func (c *Consumer) storeStragglerResult(st *consumerecord.Straggler, m *Message, handled bool) {
+	r := consumerecord.StragglerResult{Handled: handled, Time: m.Time}
 	for _, o := range m.outputs {
-		r.Outputs = append(r.Outputs, outputMsg{o.Subject, o.Data})
+		r.Outputs = append(r.Outputs, consumerecord.OutputMsg{Subject: o.Subject, Data: o.Data})
 		handled = handled && utf8.ValidString(o.Subject) // JSON would change it
 	}
 	data, err := json.Marshal(r)
@@ -97,7 +69,7 @@ func (c *Consumer) storeStragglerResult(st *straggler, m *Message, handled bool)
 		if inc := c.node.Incarnation(); ctx.Err() != nil || inc != 0 && inc != st.Inc { // at 0, st.Inc can still resume
 			return false
 		}
-		err := updateRecord(ctx, c.bucket, c.stragglerResultKey(st, seq), stragglerResultTTL, func([]byte) ([]byte, error) { return data, nil })
+		err := updateRecord(ctx, c.bucket, consumerecord.StragglerResultKey(c.cfg.Group, st, seq), stragglerResultTTL, func([]byte) ([]byte, error) { return data, nil })
 		if err != nil && ctx.Err() == nil {
 			c.cfg.Logger.Warn("cannot tell the next owner of a key that its handler has returned; the key waits, retrying", "stream", c.cfg.Stream, "key", key, "err", err)
 		}
@@ -124,13 +96,13 @@ func (c *Consumer) pollStraggler(item workItem) (res workResult, ok bool) {
 	ctx, cancel := context.WithTimeout(c.ctx, requestTimeout)
 	defer cancel()
 	// A member stores the result before it leaves, so read them in the opposite order.
-	over, overErr := inside.Host(c.node).Session.Conclude(ctx, string(item.straggler.PID), item.straggler.Inc)
-	e, err := c.bucket.Get(ctx, c.stragglerResultKey(item.straggler, item.seq))
+	over, overErr := inside.Host(c.node).Session.Conclude(ctx, item.straggler.PID, item.straggler.Inc)
+	e, err := c.bucket.Get(ctx, consumerecord.StragglerResultKey(c.cfg.Group, item.straggler, item.seq))
 	if err != nil || (e.Value == nil || e.Foreign) && (!over || overErr != nil) {
 		return workResult{backoff: min(max(time.Since(item.queue.firstAttemptAt)/10, pollInterval), time.Second)}, true
 	}
-	var r stragglerResult
-	if json.Unmarshal(e.Value, &r) != nil || !r.Handled {
+	r := consumerecord.ParseStragglerResult(e.Value)
+	if !r.Handled {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		item.queue.straggler = nil

@@ -114,7 +114,7 @@ func TestStragglerNotRecorded(t *testing.T) {
 
 // A straggler fails. The partition comes back, and the same message becomes a straggler again. The result of the first
 // must not count for the second.
-func TestStragglerTwice(t *testing.T) {
+func TestSecondStragglerIgnoresResultOfFirst(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("without output")
 		first, fail := b.uncancelable(func(context.Context, *Message) error { return errors.New("no") })
@@ -174,7 +174,7 @@ func TestRetryWaitsForStraggler(t *testing.T) {
 }
 
 // A member is stopped while it stores the record before its first handler. That handler does not begin.
-func TestNoHandlerAfterTheEnd(t *testing.T) {
+func TestNoHandlerStartsAfterCancellation(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		a := b.join("a", Config{}, nil)
 		time.Sleep(2 * time.Second)

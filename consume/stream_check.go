@@ -8,7 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 )
 
 // maxFilters limits the subject filters of all partitions together. One consumer may need nearly all of them, and the server
@@ -47,7 +47,7 @@ func (s *streamSettings) currentRisk() string {
 }
 
 // checkStreamSettings returns the filter with which a group reads a stream, or an error if it cannot read that stream.
-func checkStreamSettings(cfg Config, stream jetstream.StreamConfig) (*streamFilter, error) {
+func checkStreamSettings(cfg Config, stream jetstream.StreamConfig) (*consumerecord.Filter, error) {
 	if stream.Retention != jetstream.LimitsPolicy {
 		return nil, &ConfigError{"Stream", "its retention policy removes messages when they are acknowledged, and a group acknowledges none: use a stream with the retention policy limits"}
 	}
@@ -56,14 +56,14 @@ func checkStreamSettings(cfg Config, stream jetstream.StreamConfig) (*streamFilt
 
 // findRisk returns an error for settings with which a group can run, but is known to go wrong. Earlier releases accepted them,
 // and a group cannot change its settings. So only a new group is refused, and an existing one gets a warning.
-func findRisk(cfg Config, filter *streamFilter, stream jetstream.StreamConfig) *ConfigError {
+func findRisk(cfg Config, filter *consumerecord.Filter, stream jetstream.StreamConfig) *ConfigError {
 	if err := checkKeyIsNoPartition(cfg, stream); err != nil {
 		return err
 	}
 	if filter == nil {
 		return nil
 	}
-	if n := filter.Partitions * len(filter.subjectsOf([]int{0})); filter.partitioned() && n > maxFilters {
+	if n := filter.Partitions * len(subjectsOf(filter, []int{0})); filter.Partitioned() && n > maxFilters {
 		return &ConfigError{"Subjects", fmt.Sprintf("%d partitions and %d subjects need %d subject filters, and with more than %d the server "+
 			"may be too slow to deliver anything: use fewer partitions, or wildcards in the subjects", filter.Partitions, len(filter.Subjects), n, maxFilters)}
 	}
@@ -78,7 +78,7 @@ func findRisk(cfg Config, filter *streamFilter, stream jetstream.StreamConfig) *
 }
 
 // checkStreamAtJoin returns the group's filter, or the error with which Join refuses the stream.
-func (c *Consumer) checkStreamAtJoin(ctx context.Context, stream jetstream.StreamConfig) (*streamFilter, error) {
+func (c *Consumer) checkStreamAtJoin(ctx context.Context, stream jetstream.StreamConfig) (*consumerecord.Filter, error) {
 	filter, err := checkStreamSettings(c.cfg, stream)
 	if err != nil {
 		return nil, err
@@ -99,7 +99,7 @@ func (c *Consumer) checkStreamAtJoin(ctx context.Context, stream jetstream.Strea
 
 // groupExists reports whether a member has joined the group before.
 func (c *Consumer) groupExists(ctx context.Context) (bool, error) {
-	e, err := c.bucket.Get(ctx, lease.KeyValue(c.cfg.Group, "start"))
+	e, err := c.bucket.Get(ctx, consumerecord.StartKey(c.cfg.Group))
 	if err != nil || e.Value != nil {
 		return err == nil, err
 	}
@@ -140,7 +140,7 @@ func (c *Consumer) checkedInfo(ctx context.Context) (*jetstream.StreamInfo, erro
 
 // recheckSettings returns ErrMismatch if this member could no longer join its group on a stream with these settings.
 func (c *Consumer) recheckSettings(stream jetstream.StreamConfig) error {
-	if c.start.Filter.partitioned() {
+	if c.start.Filter.Partitioned() {
 		for _, t := range storedTransforms(stream) {
 			if n, _ := checkTransform(c.cfg, t); n > 0 && n != c.start.Partitions {
 				return errRenumbered(c.cfg, c.start.Partitions, n)

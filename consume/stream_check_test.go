@@ -12,6 +12,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -83,7 +84,7 @@ func TestMemberStopsWhenStreamNoLongerFits(t *testing.T) {
 			progress, release, err := readProgress(t.Context(), a.node, Config{Group: "g"})
 			natstest.Check(t, err)
 			defer release()
-			if got := progress.cursors[partitionOf("ada", defaultPartitions)].Seq; got != 1 {
+			if got := progress.cursors[partitionOf("ada", consumerecord.DefaultPartitions)].Seq; got != 1 {
 				t.Errorf("the progress is at %d, want 1", got)
 			}
 		})
@@ -123,7 +124,7 @@ func TestBriefChangeOfTransformIsReported(t *testing.T) {
 }
 
 // Settings that are known to go wrong are refused for a new group. A group that exists keeps running, with one warning.
-func TestRiskySettings(t *testing.T) {
+func TestRiskySettingsAreRefusedOnlyForNewGroups(t *testing.T) {
 	var subjects []string
 	for i := range MaxSubjects {
 		subjects = append(subjects, fmt.Sprint("orders.*.*.kind", i))
@@ -160,7 +161,7 @@ func TestRiskySettings(t *testing.T) {
 			}
 
 			info := natstest.Stream(t, b.js, "ORDERS").CachedInfo()
-			start := startRecord{Partitions: defaultPartitions, Level: 3, Created: info.Created, Stream: "ORDERS", KeyToken: 2}
+			start := consumerecord.Start{Partitions: consumerecord.DefaultPartitions, Level: 3, Created: info.Created, Stream: "ORDERS", KeyToken: 2}
 			start.Filter = natstest.Must(newStreamFilter(cfg, info.Config))(t)
 			natstest.Check(t, updateRecord(t.Context(), bucketOf(node), "d.g.start", 0, func([]byte) ([]byte, error) { return json.Marshal(start) }))
 			var warnings *atomic.Int32

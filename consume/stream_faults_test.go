@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -55,7 +56,7 @@ func TestStreamRecreatedWhileSlow(t *testing.T) {
 
 // A stuck key reads its message again by its sequence. It does not take that of a stream which was recreated, while the
 // reader has not noticed this.
-func TestStuckInAFormerStream(t *testing.T) {
+func TestStuckKeyIsNotReadFromRecreatedStream(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.join("a", Config{}, func(ctx context.Context, m *Message) error {
 			if string(m.Data) == "0" {
@@ -110,11 +111,11 @@ func TestStreamLostItsEnd(t *testing.T) {
 			b.publish(10, 1)
 			b.await(10)
 			time.Sleep(2 * DefaultSaveEvery)
-			part := partitionOf("0", defaultPartitions)
-			beyond := cursor{Stream: "ORDERS", Created: a.streamCreated, KeyToken: 2, Seq: 50, PID: "a", Partitions: defaultPartitions}
+			part := partitionOf("0", consumerecord.DefaultPartitions)
+			beyond := consumerecord.Cursor{Stream: "ORDERS", Created: a.streamCreated, KeyToken: 2, Seq: 50, PID: "a", Partitions: consumerecord.DefaultPartitions}
 			natstest.Check(t, a.writeCursor(natstest.Within(t, time.Minute), part, natstest.Must(a.group.Token(part))(t), beyond))
 			if output {
-				data := natstest.Must(json.Marshal(outputCursor{cursor: beyond, Nonce: "beyond"}))(t)
+				data := natstest.Must(json.Marshal(consumerecord.OutputCursor{Cursor: beyond, Nonce: "beyond"}))(t)
 				natstest.Must(b.js.Publish(t.Context(), a.output.cursorSubject(part), data))(t)
 			}
 			a.stop()

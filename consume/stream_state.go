@@ -56,15 +56,3 @@ func (s streamClient) confirmedInfo(ctx context.Context, expected func(*jetstrea
 	}
 	return info, nil
 }
-
-// wasRestored reports whether a stream was restored from a snapshot of the stream that had a message at the time seen.
-// A restore gives a stream a new creation time, but its messages keep their sequences and timestamps. A recreated
-// stream has no message that is older than itself, and none as old as a message of its predecessor. A zero seen stands
-// for an unknown time.
-//
-// If the restored stream no longer has any message that old, it counts as recreated. That is harmless, because the
-// group has handled none of its messages.
-func wasRestored(info *jetstream.StreamInfo, seen time.Time) bool {
-	first := info.State.FirstTime
-	return info.State.Msgs > 0 && first.Before(info.Created) && (seen.IsZero() || !first.After(seen))
-}

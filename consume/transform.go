@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 )
 
 // These match the tokens of a subject transform's destination that give a partition number, and that copy a wildcard.
@@ -19,15 +21,15 @@ var (
 
 // newStreamFilter returns the filter that cfg asks for, or nil if the members read the whole stream. It checks cfg against the
 // stream's subject transforms.
-func newStreamFilter(cfg Config, stream jetstream.StreamConfig) (*streamFilter, error) {
-	f := &streamFilter{Subjects: dropCovered(cfg.Subjects), PartitionToken: cfg.PartitionToken, Partitions: defaultPartitions}
+func newStreamFilter(cfg Config, stream jetstream.StreamConfig) (*consumerecord.Filter, error) {
+	f := &consumerecord.Filter{Subjects: dropCovered(cfg.Subjects), PartitionToken: cfg.PartitionToken, Partitions: consumerecord.DefaultPartitions}
 	if len(f.Subjects) == 0 || f.Subjects[0] == ">" {
 		f.Subjects = nil
 	}
 	if err := checkSubjects(f.Subjects, stream); err != nil {
 		return nil, err
 	}
-	if !f.partitioned() {
+	if !f.Partitioned() {
 		if f.Subjects == nil {
 			return nil, nil
 		}

@@ -7,29 +7,17 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 )
-
-// A streamTail identifies the newest message that a member has read, in order to detect a truncation of the
-// stream. In a power cut, a server that does not sync each write can lose the stream's last messages. New
-// messages then reuse their sequences, and only the timestamp tells them apart.
-type streamTail struct {
-	Last   uint64    `json:"last,omitempty"`
-	LastAt time.Time `json:"last_at,omitzero"`
-}
-
-func (tail *streamTail) observe(m *Message) {
-	if m.Sequence > tail.Last {
-		*tail = streamTail{m.Sequence, m.Time.UTC()}
-	}
-}
 
 // notTruncated is the result of intactUpTo for a stream that has lost nothing.
 const notTruncated = math.MaxUint64
 
 // intactUpTo returns, for each tail in list, up to which sequence the stream still has the messages that it
 // had when that tail was read.
-func (l *messageLookup) intactUpTo(ctx context.Context, info *jetstream.StreamInfo, list ...streamTail) (map[streamTail]uint64, error) {
-	state, upto := info.State, map[streamTail]uint64{}
+func (l *messageLookup) intactUpTo(ctx context.Context, info *jetstream.StreamInfo, list ...consumerecord.StreamTail) (map[consumerecord.StreamTail]uint64, error) {
+	state, upto := info.State, map[consumerecord.StreamTail]uint64{}
 	var seqs []uint64
 	for _, tail := range list {
 		if tail.Last == 0 || tail.Last < state.FirstSeq || tail.Last == state.LastSeq && tail.LastAt.Equal(state.LastTime) {
@@ -89,7 +77,7 @@ func (l *messageLookup) timestamps(ctx context.Context, seqs []uint64) (map[uint
 
 // intactUpToMissingTail is intactUpTo for a tail whose message the stream no longer has. replaced says that another
 // message has its sequence.
-func (l *messageLookup) intactUpToMissingTail(ctx context.Context, tail streamTail, replaced bool) (upto uint64, err error) {
+func (l *messageLookup) intactUpToMissingTail(ctx context.Context, tail consumerecord.StreamTail, replaced bool) (upto uint64, err error) {
 	after, err := l.headerSince(ctx, tail.LastAt.Add(1))
 	switch {
 	case err != nil:
@@ -110,7 +98,7 @@ func (l *messageLookup) intactUpToMissingTail(ctx context.Context, tail streamTa
 // clockWentBack reports whether the server's clock has gone back near tail, whose message the stream no
 // longer has. The timestamps of its neighbors show that. m is a message before tail with a later timestamp:
 // it was stored either after a power cut, or before the clock went back.
-func (l *messageLookup) clockWentBack(ctx context.Context, tail streamTail, m *Message) (bool, error) {
+func (l *messageLookup) clockWentBack(ctx context.Context, tail consumerecord.StreamTail, m *Message) (bool, error) {
 	for end := tail.Last; m.Sequence+1 < end; { // binary search for the last message before tail
 		middle := m.Sequence + (end-m.Sequence)/2
 		next, _, err := l.headerFrom(ctx, middle)

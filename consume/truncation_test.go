@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -84,17 +85,17 @@ func TestIntactUpTo(t *testing.T) {
 		for _, js := range []jetstream.JetStream{b.js, prefixed} {
 			in := newLookup(streamClient{node, js, "ORDERS"}, 0, false)
 			for _, tt := range []struct {
-				n    streamTail
+				n    consumerecord.StreamTail
 				want uint64
 			}{
-				{streamTail{}, math.MaxUint64},
-				{streamTail{8, at(8)}, math.MaxUint64},
-				{streamTail{8, at(6)}, 6},
-				{streamTail{8, at(60)}, 7}, // the server's clock has gone back
-				{streamTail{4, at(4)}, math.MaxUint64},
-				{streamTail{4, at(2)}, 2},
-				{streamTail{20, at(8)}, 8},
-				{streamTail{20, at(10)}, math.MaxUint64},
+				{consumerecord.StreamTail{}, math.MaxUint64},
+				{consumerecord.StreamTail{Last: 8, LastAt: at(8)}, math.MaxUint64},
+				{consumerecord.StreamTail{Last: 8, LastAt: at(6)}, 6},
+				{consumerecord.StreamTail{Last: 8, LastAt: at(60)}, 7}, // the server's clock has gone back
+				{consumerecord.StreamTail{Last: 4, LastAt: at(4)}, math.MaxUint64},
+				{consumerecord.StreamTail{Last: 4, LastAt: at(2)}, 2},
+				{consumerecord.StreamTail{Last: 20, LastAt: at(8)}, 8},
+				{consumerecord.StreamTail{Last: 20, LastAt: at(10)}, math.MaxUint64},
 			} {
 				if got, err := in.intactUpTo(t.Context(), info, tt.n); got[tt.n] != tt.want || err != nil {
 					t.Errorf("kept(%d, second %v) = %d, %v, want %d", tt.n.Last, tt.n.LastAt.Sub(began), got[tt.n], err, tt.want)

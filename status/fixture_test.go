@@ -15,8 +15,8 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/wire"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -110,9 +110,9 @@ func doJob(t *testing.T, n *fabric.Node, name string, takes time.Duration) {
 }
 
 // report stores what a member says of a stream.
-func report(t *testing.T, nc *nats.Conn, r wire.Report) {
+func report(t *testing.T, nc *nats.Conn, r consumerecord.Report) {
 	t.Helper()
-	r.Key = wire.KeyReport(r.PID, r.Group)
+	r.Key = consumerecord.ReportKey(r.PID, r.Group)
 	m := &nats.Msg{Subject: "$KV.fab_shop_production." + r.Key, Data: []byte(text(t, r)), Header: nats.Header{"Fab-Guard": {"0"}}}
 	natstest.Must(nc.RequestMsg(m, time.Second))(t)
 }

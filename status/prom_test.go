@@ -18,10 +18,10 @@ import (
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/gauge"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/wire"
 	"github.com/natsfabric/natsfabric/status"
 	"github.com/natsfabric/natsfabric/status/prom"
 )
@@ -128,7 +128,7 @@ func TestMonitoringNamesExist(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		node := worker(t, s)
 		doJob(t, node, "nightly", 0)
-		report(t, s.Connect(), wire.Report{PID: "web-1", Group: "crawl", Stream: "ORDERS"})
+		report(t, s.Connect(), consumerecord.Report{PID: "web-1", Group: "crawl", Stream: "ORDERS"})
 		text := exposition(t, node)
 		problems, err := promlint.New(strings.NewReader(text)).Lint()
 		for _, p := range problems {

@@ -3,15 +3,13 @@ package status
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/token"
-	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 // A Stream is the progress of a consumer group, which is a group of package consume. It comes from the reports that the
@@ -93,17 +91,16 @@ const maxStuckKeys = 20
 
 // readReports reads the reports of the members of all consumer groups. It takes one request if there are none.
 func readReports(ctx context.Context, bucket *kv.Bucket) ([]kv.Entry, error) {
-	return bucket.List(ctx, wire.KeyReport("*", "*"))
+	return bucket.List(ctx, consumerecord.ReportKey("*", "*"))
 }
 
 // streamsOf sums up the reports of each group's current members. If no member has one, it uses the group's latest report. It
 // needs f.Groups.
 func (f *Fabric) streamsOf(entries []kv.Entry) []Stream {
-	byGroup := map[string][]wire.Report{}
+	byGroup := map[string][]consumerecord.Report{}
 	slices.SortFunc(entries, func(a, b kv.Entry) int { return cmp.Compare(a.Rev, b.Rev) })
 	for _, e := range entries {
-		var r wire.Report
-		if json.Unmarshal(e.Value, &r) == nil && e.Key == wire.KeyReport(r.PID, r.Group) && token.Check("group", r.Group) == nil {
+		if r, ok := consumerecord.ParseReport(e); ok {
 			byGroup[r.Group] = append(byGroup[r.Group], r)
 		}
 	}
@@ -131,7 +128,7 @@ func (f *Fabric) streamsOf(entries []kv.Entry) []Stream {
 }
 
 // reporterIsMember reports whether the writer of a report is still in its group.
-func (f *Fabric) reporterIsMember(r wire.Report) bool {
+func (f *Fabric) reporterIsMember(r consumerecord.Report) bool {
 	m := f.Member(fabric.PID(r.PID))
 	return m != nil && m.Incarnation == r.Inc && slices.ContainsFunc(f.Groups, func(g Group) bool {
 		return g.Name == r.Group && slices.ContainsFunc(g.Members, func(h Holder) bool { return h.PID == m.PID })
@@ -139,7 +136,7 @@ func (f *Fabric) reporterIsMember(r wire.Report) bool {
 }
 
 // addReport adds the partitions of one member.
-func (s *Stream) addReport(r wire.Report) {
+func (s *Stream) addReport(r consumerecord.Report) {
 	s.Name, s.DeadLetter, s.inOrder = r.Stream, cmp.Or(r.DeadLetter, s.DeadLetter), s.inOrder || r.InOrder
 	s.Warning = cmp.Or(s.Warning, r.Warning)
 	s.partitions += r.Partitions
@@ -160,7 +157,7 @@ func (s *Stream) addReport(r wire.Report) {
 }
 
 // laterSkip returns the later of two skips, either of which may be nil.
-func laterSkip(a *Stuck, b *wire.Stuck) *Stuck {
+func laterSkip(a *Stuck, b *consumerecord.Stuck) *Stuck {
 	if b != nil && (a == nil || b.Since.After(a.Since)) {
 		return (*Stuck)(b)
 	}

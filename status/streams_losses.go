@@ -2,11 +2,9 @@ package status
 
 import (
 	"context"
-	"encoding/json"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 )
 
 // A memberLoss is what one member of a consumer group has reported about messages that were deleted unread.
@@ -20,23 +18,19 @@ type memberLoss struct {
 func (r *reader) addLosses(ctx context.Context, f *Fabric) error {
 	var keys []string
 	for _, s := range f.Streams {
-		keys = append(keys, lease.KeyValue(s.Group, wire.ValueAudit), lease.KeyValue(s.Group, wire.ValueDismissal))
+		keys = append(keys, consumerecord.AuditKey(s.Group), consumerecord.DismissalKey(s.Group))
 	}
 	entries, err := r.bucket.GetAll(ctx, keys)
 	if err != nil {
 		return err
 	}
 	for i := range f.Streams {
-		var audit wire.Audit
-		var dismissal wire.Dismissal
-		_ = json.Unmarshal(entries[2*i].Value, &audit) // most groups have neither record
-		_ = json.Unmarshal(entries[2*i+1].Value, &dismissal)
-		f.Streams[i].addLosses(audit, dismissal)
+		f.Streams[i].addLosses(consumerecord.ParseAudit(entries[2*i].Value), consumerecord.ParseDismissal(entries[2*i+1].Value))
 	}
 	return nil
 }
 
-func (s *Stream) addLosses(audit wire.Audit, dismissal wire.Dismissal) {
+func (s *Stream) addLosses(audit consumerecord.Audit, dismissal consumerecord.Dismissal) {
 	if s.deleted {
 		return
 	}

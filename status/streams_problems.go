@@ -8,8 +8,8 @@ import (
 	"unicode"
 
 	"github.com/natsfabric/natsfabric/internal/advice"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/token"
-	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 const (
@@ -71,9 +71,9 @@ func (f *Fabric) checkActiveStream(s *Stream) {
 	if e := s.Error; e != nil {
 		what := "store or read its progress"
 		switch e.Operation {
-		case wire.FailingRead:
+		case consumerecord.FailingRead:
 			what = "read " + name
-		case wire.FailingOutput:
+		case consumerecord.FailingOutput:
 			what = "store its outputs"
 		}
 		p := Problem{Severity: Critical, Fix: "fix the cause; " + string(e.PID) + " keeps retrying, and its log has the details"}

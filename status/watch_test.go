@@ -7,8 +7,8 @@ import (
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/wire"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -57,7 +57,7 @@ func TestWatchOfAStream(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c := newTestFabric(t, s, "a")
 		say := func(behind uint64) time.Time {
-			report(t, c.conns["a"], wire.Report{PID: "a", Group: "crawl", Behind: behind})
+			report(t, c.conns["a"], consumerecord.Report{PID: "a", Group: "crawl", Behind: behind})
 			return time.Now()
 		}
 		reported := say(1)

@@ -17,8 +17,8 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/wire"
 	"github.com/natsfabric/natsfabric/status"
 	"github.com/natsfabric/natsfabric/status/web"
 )
@@ -83,11 +83,11 @@ func (w *busyFabric) election(member int, name string) *election.Election {
 }
 
 // report says for web-5 how far the group has come in a stream.
-func (w *busyFabric) report(stuck ...wire.Stuck) {
-	data, _ := json.Marshal(wire.Report{
+func (w *busyFabric) report(stuck ...consumerecord.Stuck) {
+	data, _ := json.Marshal(consumerecord.Report{
 		PID: "web-5", Inc: w.nodes[4].Incarnation(), Group: "crawl", Stream: "PAGES", Behind: 1204, Oldest: time.Now(), Keys: len(stuck), Stuck: stuck,
 	})
-	m := &nats.Msg{Subject: "$KV.fab_shop_production." + wire.KeyReport("web-5", "crawl"), Data: data, Header: nats.Header{"Fab-Guard": {"0"}}}
+	m := &nats.Msg{Subject: "$KV.fab_shop_production." + consumerecord.ReportKey("web-5", "crawl"), Data: data, Header: nats.Header{"Fab-Guard": {"0"}}}
 	natstest.Must(w.conns[4].RequestMsg(m, waitTimeout))(w)
 }
 
@@ -122,7 +122,7 @@ func TestIncidents(t *testing.T) {
 			w.conns[1].Close()
 			b.until("#problems .so", "billing has had no leader since web-2 failed")
 			w.election(5, "invoices").Once(t.Context(), time.Hour, func(context.Context, *election.Term) error { return errors.New("exit code 4") })
-			w.report(wire.Stuck{Key: "example-com", Sequence: 4711, Attempts: 9, Since: time.Now(), Failure: "503 Service Unavailable"})
+			w.report(consumerecord.Stuck{Key: "example-com", Sequence: 4711, Attempts: 9, Since: time.Now(), Failure: "503 Service Unavailable"})
 			b.until("#jobs", "failed: exit code 4")
 			b.until("#streams", "example-com: message 4711, 9 attempts")
 			scene("no-leader", "web-2 failed", "is-bad")

@@ -22,8 +22,8 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/wire"
 	"github.com/natsfabric/natsfabric/status"
 	"github.com/natsfabric/natsfabric/status/web"
 )
@@ -270,9 +270,9 @@ func TestPageKeepsTextDirection(t *testing.T) {
 	t.Parallel()
 	c := newTestFabric(t, web.Config{})
 	a := c.join("a")
-	stuck := []wire.Stuck{{Key: "order\u202e1", Sequence: 4711, Attempts: 2, Failure: "no\u2066 such\x1b row"}, {Key: "שלום", Sequence: 4712, Attempts: 1}}
-	report := natstest.Must(json.Marshal(wire.Report{PID: "a", Inc: a.Incarnation(), Group: "crawl", Stream: "PAGES", Keys: 2, Stuck: stuck}))(t)
-	m := &nats.Msg{Subject: "$KV.fab_shop_production." + wire.KeyReport("a", "crawl"), Data: report, Header: nats.Header{"Fab-Guard": {"0"}}}
+	stuck := []consumerecord.Stuck{{Key: "order\u202e1", Sequence: 4711, Attempts: 2, Failure: "no\u2066 such\x1b row"}, {Key: "שלום", Sequence: 4712, Attempts: 1}}
+	report := natstest.Must(json.Marshal(consumerecord.Report{PID: "a", Inc: a.Incarnation(), Group: "crawl", Stream: "PAGES", Keys: 2, Stuck: stuck}))(t)
+	m := &nats.Msg{Subject: "$KV.fab_shop_production." + consumerecord.ReportKey("a", "crawl"), Data: report, Header: nats.Header{"Fab-Guard": {"0"}}}
 	natstest.Must(c.conns["a"].RequestMsg(m, waitTimeout))(t)
 	b := open(t, c.url)
 	got := b.until("#streams", "message 4712")

@@ -33,8 +33,8 @@ type doctor struct {
 	Role fabric.Role
 	// streams are those of --stream, and those that groups of the fabric consume.
 	streams []string
-	// partitionedStarts has the keys of the start records of consumer groups that read a partitioned stream.
-	partitionedStarts []string
+	// partitionedGroups names the consumer groups that read a partitioned stream.
+	partitionedGroups []string
 
 	Found    findings
 	perfData []string   // name=value

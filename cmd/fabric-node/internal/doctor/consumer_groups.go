@@ -1,28 +1,27 @@
 package doctor
 
 import (
-	"encoding/json"
 	"slices"
 	"strings"
 
 	"github.com/natsfabric/natsfabric/internal/advice"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/status"
 )
 
 // minMembersToPartition is the size from which a consumer group saves much traffic with a partitioned stream.
 const minMembersToPartition = 4
 
-// notePartitionedGroup remembers e if it is the start record of a consumer group that reads a partitioned stream.
-func (d *doctor) notePartitionedGroup(e kv.Entry) {
-	var start struct {
-		Filter struct {
-			PartitionToken int `json:"partition_token"`
+// noteConsumerGroups remembers the streams that the consumer groups among entries read, and which of them are partitioned.
+func (d *doctor) noteConsumerGroups(entries []kv.Entry) {
+	for _, g := range consumerecord.ParseGroups(entries) {
+		if stream := g.Start.Stream; !strings.ContainsAny(stream, ".*> \t\r\n") && !slices.Contains(d.streams, stream) {
+			d.streams = append(d.streams, stream)
 		}
-	}
-	if strings.HasSuffix(e.Key, ".start") && json.Unmarshal(e.Value, &start) == nil && start.Filter.PartitionToken > 0 {
-		d.partitionedStarts = append(d.partitionedStarts, e.Key)
+		if g.Start.Filter.Partitioned() {
+			d.partitionedGroups = append(d.partitionedGroups, g.Name)
+		}
 	}
 }
 
@@ -30,7 +29,7 @@ func (d *doctor) notePartitionedGroup(e kv.Entry) {
 // works correctly, so this is advice and no warning.
 func (d *doctor) advisePartitioning(groups []status.Stream) {
 	for _, g := range groups {
-		if g.Members < minMembersToPartition || slices.Contains(d.partitionedStarts, lease.KeyValue(g.Group, "start")) {
+		if g.Members < minMembersToPartition || slices.Contains(d.partitionedGroups, g.Group) {
 			continue
 		}
 		d.Found.add("consumers", healthy, "partition the stream, so that each member receives only its share; see docs/streams.md",

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -48,12 +50,11 @@ func (d *doctor) checkRecords(ctx context.Context) {
 			speaks = kv.LevelOf(e)
 		}
 		byKey[e.Key] = e
-		d.noteStream(e)
-		d.notePartitionedGroup(e)
 		if r, err := lease.ParsePID(e); err == nil && r.Held() {
 			claims[r.PID] = e
 		}
 	}
+	d.noteConsumerGroups(slices.Collect(maps.Values(byKey)))
 	var living []lease.SessionRecord
 	for pid, claim := range claims {
 		session := byKey[lease.KeySession(pid)]

@@ -1,0 +1,80 @@
+package consumerecord
+
+import (
+	"encoding/json"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// Later releases read these records, so their fields keep their names.
+func TestGoldenLevel4(t *testing.T) {
+	g := natstest.OpenGolden(t, "level4/consume.txt")
+	inBucket := Cursor{Stream: "ORDERS", KeyToken: 2, Seq: 111, PID: "a"}
+	inOutput := inBucket
+	inBucket.Skips, inBucket.Skipped = 3, &SkipList{Seqs: []uint64{5, 9}, Unlisted: 2}
+	inOutput.SkipChanges = []SkipChange{{Seq: 9}, {Seq: 5, Removed: true}}
+	for name, record := range map[string]any{
+		"cursor":            inBucket,
+		"output-cursor":     OutputCursor{Cursor: inOutput, Nonce: "n", Group: "g"},
+		"delta-cursor":      OutputCursor{Cursor: Cursor{Stream: "ORDERS" + DeltaSuffix, Seq: 111, Upto: 833}, Nonce: "n", Base: 40, Dropped: []int{0, 7}},
+		"recovering-cursor": Cursor{Stream: "ORDERS", Busy: true, Recovering: true},
+		"stuck-redelivery":  Cursor{Stream: "ORDERS", Seq: 111, StuckRedeliveries: []Stuck{{Key: "ada", Sequence: 5, Attempts: 1, Waiting: 3}}},
+		"output-claim":      OutputClaim{"g", "BILLS", "bills.progress"},
+		"start":             Start{Partitions: DefaultPartitions, Seq: 40, LastAt: time.Date(2026, 12, 24, 18, 0, 0, 0, time.UTC), Stream: "ORDERS", KeyToken: 2},
+	} {
+		g.JSON(name, natstest.Must(json.Marshal(record))(t))
+	}
+}
+
+// Later releases read these records, so their fields keep their names.
+func TestGoldenLevel3(t *testing.T) {
+	g := natstest.OpenGolden(t, "level3/consume.txt")
+	at := time.Date(2026, 12, 24, 18, 0, 0, 0, time.UTC)
+	stuck := Stuck{Key: "ada", Sequence: 112, Attempts: 7, Crashes: 1, Since: at, Failure: "503", Waiting: 9}
+	for name, record := range map[string]any{
+		"cursor": Cursor{
+			Stream: "ORDERS", Created: at, KeyToken: 2, Seq: 111, PID: "a", StreamTail: StreamTail{900, at}, Skips: 1, Skip: &Skip{5, "orders.eve", "no", 3, at, false},
+			Partitions: DefaultPartitions, Upto: 833, Blocked: true, Busy: true,
+			Pending:  []PendingKey{{"ada", []uint64{112, 212}, true, &Straggler{"b", 7, "x"}, KeyStatus{6, "503", at, at, 9, 0}}},
+			Inflight: []InflightMsg{{112, true, 1, "ada", at, true, true, true, true}}, Retried: []string{"r"},
+		}.WithSeal(0),
+		"start":    Start{Partitions: DefaultPartitions, Level: 3, Created: at, Seq: 40},
+		"requests": []Request{{"r", 112, "ada", at, true, "616461", 1, 0}},
+		"receipt":  StragglerResult{true, at, []OutputMsg{{"bills.ada", []byte("x")}}},
+		"report": Report{
+			Key: ReportKey("a", "g"), PID: "a", Inc: 7, Group: "g", Stream: "ORDERS", Behind: 9, Oldest: at, Keys: 1, Stuck: []Stuck{stuck},
+			Blocked: 1, InOrder: true, Skips: 1, Skip: &stuck, DeadLetter: "DEAD",
+		},
+	} {
+		g.JSON(name, natstest.Must(json.Marshal(record))(t))
+	}
+}
+
+// Later releases read these records, so their fields keep their names.
+func TestGoldenFilter(t *testing.T) {
+	g := natstest.OpenGolden(t, "level4/consume_filter.txt")
+	filter := &Filter{Subjects: []string{"orders.*.*.new"}, PartitionToken: 2, Partitions: 64}
+	for name, record := range map[string]any{
+		"start":    Start{Partitions: 64, Level: 3, Stream: "ORDERS", KeyToken: 3, Filter: filter},
+		"cursor":   Cursor{Stream: CursorStream("ORDERS", filter), KeyToken: 3, Partitions: 64},
+		"audit":    Audit{Created: time.Date(2026, 12, 24, 18, 0, 0, 0, time.UTC), Seq: 900},
+		"requests": []Request{{ID: "r", Seq: 112, Key: "ada", Partition: 7}},
+	} {
+		g.JSON(name, natstest.Must(json.Marshal(record))(t))
+	}
+}
+
+// Releases up to 0.4.0 ignore these fields.
+func TestGoldenLevel5(t *testing.T) {
+	g := natstest.OpenGolden(t, "level5/consume.txt")
+	for name, record := range map[string]any{
+		"backoff":   Cursor{Stream: "ORDERS", Upto: 9, Pending: []PendingKey{{Key: "ada", Seqs: []uint64{1}, KeyStatus: KeyStatus{Failures: 2, BackoffLeftMS: 7500}}}},
+		"audit":     Audit{Seq: 900, Invalid: 3, LastInvalid: 7, Wrong: 2},
+		"dismissal": Dismissal{Invalid: 3, Wrong: 2, Unlisted: map[int]uint64{7: 40}},
+		"report":    Report{Key: ReportKey("a", "g"), PID: "a", Inc: 7, Group: "g", Stream: "ORDERS", Warning: "why"},
+	} {
+		g.JSON(name, natstest.Must(json.Marshal(record))(t))
+	}
+}

@@ -1,0 +1,41 @@
+package consumerecord
+
+import (
+	"encoding/json"
+	"strconv"
+)
+
+// An OutputCursor is a partition's cursor as the output stream stores it.
+type OutputCursor struct {
+	Cursor
+	Nonce string `json:"nonce"`           // identifies the batch that has stored it
+	Group string `json:"group,omitempty"` // empty in cursors of releases up to 0.3.0
+
+	// A delta cursor also has the pending keys of the cursor with the sequence Base, except those with the indexes in Dropped.
+	Base    uint64 `json:"base,omitempty"`
+	Dropped []int  `json:"dropped,omitempty"`
+}
+
+// An OutputClaim records in the bucket which progress subjects a group uses. With it, Join can refuse a second group on the
+// same subjects even before the first one has stored a cursor there.
+type OutputClaim struct {
+	Group    string `json:"group"`
+	Stream   string `json:"stream"`
+	Progress string `json:"progress"`
+}
+
+// ParseOutputCursor decodes a message of an output stream. ok is false if it is not a valid cursor.
+func ParseOutputCursor(data []byte) (stored OutputCursor, ok bool) {
+	cur, ok := ParseCursor(data)
+	if !ok || json.Unmarshal(data, &stored) != nil {
+		return OutputCursor{}, false
+	}
+	stored.Cursor = cur
+	return stored, true
+}
+
+// OutputSubject returns the subject of a partition's cursor in the output stream. progress is the group's prefix.
+func OutputSubject(progress string, part int) string { return progress + "." + strconv.Itoa(part) }
+
+// ParseOutputClaim decodes a stored claim. It returns the zero value for a missing or invalid one.
+func ParseOutputClaim(data []byte) OutputClaim { return parseOrZero[OutputClaim](data) }

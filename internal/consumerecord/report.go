@@ -1,0 +1,84 @@
+package consumerecord
+
+import (
+	"encoding/json"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/token"
+)
+
+// A Report is what a member of a group of package consume says about its partitions. Package status shows it. No
+// decision depends on it.
+type Report struct {
+	Key     string    `json:"key"` // of the record
+	PID     string    `json:"pid"`
+	Inc     uint64    `json:"inc"`
+	Group   string    `json:"group"`
+	Stream  string    `json:"stream"`
+	Behind  uint64    `json:"behind,omitempty"`     // about how many messages are not handled
+	Oldest  time.Time `json:"oldest,omitzero"`      // when the stream stored the oldest of them
+	Keys    int       `json:"stuck_keys,omitempty"` // how many keys are stuck
+	Stuck   []Stuck   `json:"stuck,omitempty"`      // the first of them
+	Blocked int       `json:"blocked,omitempty"`    // how many partitions wait as a whole for stuck keys
+	InOrder bool      `json:"in_order,omitempty"`   // they do so because of the fabric's level
+
+	Skips      uint64 `json:"skips,omitempty"`
+	Skip       *Stuck `json:"skip,omitempty"` // the last skipped message; Since is when it was skipped
+	DeadLetter string `json:"dead_letter,omitempty"`
+
+	// Releases up to 0.3.0 do not write the fields below.
+	Partitions int `json:"partitions,omitempty"` // how many partitions the report covers
+	// SkipRequested is set if an operator requested Skip. AutoSkip is then the last skip that nobody requested.
+	SkipRequested bool     `json:"skip_requested,omitempty"`
+	AutoSkip      *Stuck   `json:"auto_skip,omitempty"`
+	Failing       *Failing `json:"failing,omitempty"`
+	// Lost and PossiblyLost are the member's counters in consume.Stats. LostAt is when either last rose.
+	Lost         uint64    `json:"lost,omitempty"`
+	PossiblyLost uint64    `json:"possibly_lost,omitempty"`
+	LostAt       time.Time `json:"lost_at,omitzero"`
+
+	// Warning says why a new group with this group's settings would be refused. Releases up to 0.4.0 do not write it.
+	Warning string `json:"warning,omitempty"`
+}
+
+// LastAutoSkip returns the last skip that no operator requested, or nil.
+func (r *Report) LastAutoSkip() *Stuck {
+	if r.SkipRequested {
+		return r.AutoSkip
+	}
+	return r.Skip
+}
+
+// A Failing describes an operation of a member that keeps failing.
+type Failing struct {
+	Operation string    `json:"op"`
+	Error     string    `json:"error"` // the latest one
+	Since     time.Time `json:"since"` // the first attempt that failed
+}
+
+// The values of Failing.Operation.
+const (
+	FailingRead     = "read"     // reading the stream
+	FailingOutput   = "output"   // storing outputs
+	FailingProgress = "progress" // reading or storing cursors
+)
+
+// A Stuck is a key whose first message fails, takes long, or was at a handler when a process crashed. consume.Stuck
+// and status.Stuck have the same fields.
+type Stuck struct {
+	Key      string    `json:"key"`
+	Sequence uint64    `json:"seq"`
+	Attempts int       `json:"attempts"`
+	Crashes  int       `json:"crashes,omitempty"`
+	Since    time.Time `json:"since,omitzero"`
+	Failure  string    `json:"failure,omitempty"`
+	Waiting  uint64    `json:"waiting,omitempty"`
+}
+
+// ParseReport decodes an entry of the bucket. ok is false unless it is a report that is stored under its own key. Permissions
+// tie the key to a PID, so a process cannot report in the name of another.
+func ParseReport(e kv.Entry) (r Report, ok bool) {
+	ok = json.Unmarshal(e.Value, &r) == nil && e.Key == ReportKey(r.PID, r.Group) && token.Check("group", r.Group) == nil
+	return r, ok
+}
