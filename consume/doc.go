@@ -36,11 +36,8 @@
 //
 //   - A hanging handler keeps its worker. Set Config.Workers higher than the number of keys that may start
 //     to hang at the same time. Retries of failed messages get at most a quarter of the workers.
-//   - If 200 keys of one partition are stuck, its other keys wait too, because the stored progress lists
-//     every stuck key. A long key counts once more for each 64 bytes.
-//
-// The stuck keys of a group thus take at most about 13 MB of the fabric's bucket. If the bucket has a size
-// limit, the number per partition is lowered so that they take about a quarter of it.
+//   - If too many keys of one partition are stuck, its other keys wait too, because the stored progress lists
+//     every stuck key. docs/reference/consumer-groups.md in the repository has the limit.
 //
 // When members join or leave gracefully, keys resume within about a second. A key with a running handler
 // resumes when that handler has returned. If a process is paused in the middle of a handler, and continues
@@ -49,8 +46,9 @@
 //
 // # Failures
 //
-// A failed message is retried after 100 ms, then 200 ms and so on up to 10 s; see Config.Backoff. If very
-// many keys fail, a member lengthens the delays toward Config.MaxBackoff, so that it makes about 1,000
+// A failed message is retried after 100 ms, then 200 ms and so on up to 10 s; see Config.Backoff. The backoff
+// continues if the key moves to another member, so restarts use up no attempts. If very many keys fail,
+// a member lengthens the delays toward Config.MaxBackoff, so that it makes about 1,000
 // retries a second where that limit allows. From the sixth attempt on, it detects if the message was
 // deleted from the stream. [ReadLag] shows the stuck keys, and [SkipMessage] and [RetryMessage] unblock them.
 //
@@ -72,6 +70,9 @@
 // If the stream is restored from a snapshot or migrated, the group continues where it was. If it is deleted
 // and recreated, the group reads the new stream from its beginning. If the stream of Config.Output is
 // recreated, the outputs that were not stored yet go to the new stream.
+//
+// A member repeats the checks of [Join] every second. If the stream's retention, subjects or transform no longer
+// fit the group, Handle returns [ErrMismatch].
 //
 // In a power cut, a server that does not sync each write can lose the last messages of the stream. The
 // group handles the new messages that reuse their sequences. If the server's clock has gone back in the

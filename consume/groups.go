@@ -157,14 +157,14 @@ func deleteGroupRecords(ctx context.Context, node *fabric.Node, group string, va
 	bucket := inside.Host(node).Session.Bucket()
 	reports, err := bucket.List(ctx, consumerecord.ReportKey("*", group))
 	if err == nil {
-		err = deleteEntries(ctx, bucket, reports)
+		err = deleteEntries(ctx, bucket, reports, reportTTL)
 	}
 	if err == nil {
 		err = balance.Delete(ctx, node, group)
 	}
 	// The first member has failed before it joined the balance group, or an earlier attempt has deleted that group.
 	if errors.Is(err, balance.ErrNoGroup) {
-		return deleteEntries(ctx, bucket, values)
+		return deleteEntries(ctx, bucket, values, 0)
 	}
 	return err
 }
@@ -209,10 +209,11 @@ func purgeOutputCursors(ctx context.Context, node *fabric.Node, cfg Config) erro
 	return nil
 }
 
-// deleteEntries deletes records from the bucket, except those that have changed since they were read.
-func deleteEntries(ctx context.Context, bucket *kv.Bucket, entries []kv.Entry) error {
+// deleteEntries deletes records from the bucket, except those that have changed since they were read. ttl is that of the
+// records, or 0. The delete markers last as long, because a server that crashes can restore a record whose marker has expired.
+func deleteEntries(ctx context.Context, bucket *kv.Bucket, entries []kv.Entry, ttl time.Duration) error {
 	return kv.Each(ctx, len(entries), func(ctx context.Context, i int) error {
-		_, err := bucket.Put(ctx, kv.Write{Key: entries[i].Key, GuardRev: entries[i].Rev, Absent: true, TTL: time.Second})
+		_, err := bucket.Put(ctx, kv.Write{Key: entries[i].Key, GuardRev: entries[i].Rev, Absent: true, TTL: ttl})
 		if errors.Is(err, kv.ErrRefused) {
 			return nil
 		}
