@@ -22,7 +22,7 @@ var externalNames = []string{
 	"NewSession", "NewElection", "Mutex", "Observe", "Rev", "RunOrDie", "OnStartedLeading", "OnNewLeader",
 	"LeaseDuration", "RenewDeadline",
 	// BurntSushi/cluster
-	"CloseRemote",
+	"CloseRemote", "SetDebug",
 	// Consul and memberlist
 	"Lock", "Create", "NodeMeta", "UpdateNode", "NotifyJoin", "NotifyLeave", "NotifyUpdate", "SendBestEffort",
 	"SendReliable",
@@ -106,7 +106,7 @@ func TestCodeCompiles(t *testing.T) {
 	var names []string
 	for _, path := range documents(t) {
 		for _, b := range blocks(read(t, path)) {
-			if b.lang != "go" || b.fileName() != "" {
+			if quoted, _ := b.excerpt(); b.lang != "go" || b.fileName() != "" || quoted != "" {
 				continue
 			}
 			imports := ""

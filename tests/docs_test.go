@@ -45,6 +45,18 @@ func (b block) fileName() string {
 	return ""
 }
 
+// excerptComment matches the first line of a block that quotes a file of an example.
+var excerptComment = regexp.MustCompile(`^// (examples/[\w/]+\.go)\n`)
+
+// excerpt returns the path of the file that a block quotes, and the quoted lines. For other blocks, path is "".
+func (b block) excerpt() (path, lines string) {
+	m := excerptComment.FindStringSubmatch(b.text)
+	if m == nil {
+		return "", ""
+	}
+	return m[1], b.text[len(m[0]):]
+}
+
 var fencedBlock = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
 
 func blocks(doc string) (all []block) {
@@ -89,6 +101,32 @@ func TestReadmeProgram(t *testing.T) {
 	imports := regexp.MustCompile(`(?s)import \(.*?\n\)\n`).ReplaceAllString(source, "")
 	if n := len(regexp.MustCompile(`(?m)^.*\S`).FindAllString(imports, -1)); n > maxProgramLines {
 		t.Errorf("the program has %d lines beside its imports, want at most %d", n, maxProgramLines)
+	}
+}
+
+// TestExcerpts checks that quoted code is that of its example, apart from the indentation, and that the service guide has
+// no other code.
+func TestExcerpts(t *testing.T) {
+	const guide = "docs/service.md"
+	indentation := regexp.MustCompile(`(?m)^\t+`)
+	checked := 0
+	for _, document := range documents(t) {
+		for _, b := range blocks(read(t, document)) {
+			path, lines := b.excerpt()
+			if path == "" {
+				if document == guide && b.lang == "go" {
+					t.Errorf("%s has code that names no file of an example:\n%s", guide, b.text)
+				}
+				continue
+			}
+			checked++
+			if !strings.Contains(indentation.ReplaceAllString(read(t, path), ""), "\n"+indentation.ReplaceAllString(lines, "")) {
+				t.Errorf("%s quotes lines that %s does not have:\n%s", document, path, lines)
+			}
+		}
+	}
+	if checked == 0 {
+		t.Errorf("%s quotes no example", guide)
 	}
 }
 
