@@ -44,4 +44,6 @@ jobs:
           go-version: "1.26"
       # Not part of .ci/run, because its result depends on an online database, and so on the day.
       - run: go run "$(grep -o 'golang.org/x/vuln/cmd/govulncheck@[^ ]*' CONTRIBUTING.md)" ./...
+      - run: .ci/promtool "$RUNNER_TEMP" && echo "$RUNNER_TEMP" >>"$GITHUB_PATH"
       - run: FABRIC_TEST=ci go test -p 4 -timeout 40m ./...
+      - run: cd examples/orders && FABRIC_TEST=ci go test .

@@ -1,4 +1,4 @@
-// Summary turns the output of go test -json into the report that .ci/run prints.
+// Command summary turns the output of go test -json into the report that .ci/run prints.
 //
 //	go test -json ./... | tee events | summary print
 //	summary count <events
