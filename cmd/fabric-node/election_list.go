@@ -8,7 +8,6 @@ import (
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
-	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -35,40 +34,16 @@ only during a run.`,
 }
 
 type electionsObject struct {
-	Cluster   string           `json:"cluster"`
-	Env       string           `json:"env"`
-	Elections []electionObject `json:"elections"`
-}
-
-// An electionObject has no pid, token or since while the election has no leader.
-type electionObject struct {
-	Name      string      `json:"name"`
-	Term      uint64      `json:"term"`
-	PID       *fabric.PID `json:"pid,omitempty"`
-	Token     uint64      `json:"token,omitempty"`
-	Since     *time.Time  `json:"since,omitempty"`
-	Priority  int         `json:"priority,omitempty"`
-	Successor fabric.PID  `json:"successor,omitempty"`
-	Foreign   bool        `json:"foreign,omitempty"`
-}
-
-func electionObjectOf(e status.Election) electionObject {
-	o := electionObject{Name: e.Name, Term: e.Term, Successor: e.Successor, Foreign: e.Foreign}
-	if e.PID != "" {
-		o.PID, o.Token, o.Since, o.Priority = &e.PID, e.Token, new(e.Since.UTC()), e.Priority
-	}
-	return o
+	Cluster   string            `json:"cluster"`
+	Env       string            `json:"env"`
+	Elections []status.Election `json:"elections"`
 }
 
 func printElections(a *cli.App, all []status.Election, now time.Time) error {
 	if a.Table() {
 		return electionsTable(a, all, now)
 	}
-	o := electionsObject{a.Opts.Cluster, a.Opts.Env, []electionObject{}}
-	for _, e := range all {
-		o.Elections = append(o.Elections, electionObjectOf(e))
-	}
-	return a.Object(o)
+	return a.Object(electionsObject{a.Opts.Cluster, a.Opts.Env, append([]status.Election{}, all...)}) // [] and not null
 }
 
 func electionsTable(a *cli.App, all []status.Election, now time.Time) error {

@@ -81,7 +81,7 @@ func findElection(ctx context.Context, a *cli.App, name string) (*status.Fabric,
 }
 
 type electionShowObject struct {
-	electionObject
+	status.Election
 	// Candidates is null if the leader did not list them.
 	Candidates []candidateObject `json:"candidates"`
 	Problems   []status.Problem  `json:"problems"`
@@ -98,7 +98,7 @@ func showElection(ctx context.Context, a *cli.App, name string) error {
 	if err != nil {
 		return err
 	}
-	o := electionShowObject{electionObject: electionObjectOf(e), Candidates: []candidateObject{}}
+	o := electionShowObject{Election: e, Candidates: []candidateObject{}}
 	o.Problems = slices.DeleteFunc(f.Problems, func(p status.Problem) bool { return p.Election != name && !slices.Contains(p.Also, name) })
 	if e.PID != "" {
 		o.Candidates, err = readCandidates(ctx, a, name)

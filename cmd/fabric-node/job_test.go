@@ -99,7 +99,7 @@ func TestElectionVerbs(t *testing.T) {
 	shop(exit.OK, "election show billing").stdout(" 7\n")
 	var shown electionShowObject
 	natstest.Check(t, json.Unmarshal([]byte(shop(exit.OK, "election show billing -o json").out), &shown))
-	if shown.PID == nil || *shown.PID != "a" || len(shown.Candidates) != 1 {
+	if shown.PID != "a" || len(shown.Candidates) != 1 {
 		t.Errorf("election show prints %+v, want the leader a and one candidate", shown)
 	}
 	for _, verb := range []string{"show", "transfer", "resign", "delete"} {
