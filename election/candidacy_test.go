@@ -28,7 +28,7 @@ func joinAndLead(t *testing.T, s *natstest.Server) *Term {
 
 // A candidate knows only the leader's last term, and is told its rank in the present one. The difference is no reason
 // to ask again.
-func TestStandBehindTheTimes(t *testing.T) {
+func TestCandidateWithStaleTokenAcceptsItsRank(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var asked atomic.Int64
 		term, b := joinAndLead(t, s), joinElection(t, s, "b")
@@ -52,8 +52,8 @@ func TestStandBehindTheTimes(t *testing.T) {
 	})
 }
 
-// TestForgedRank: anybody can send a candidate a rank. A false one does no harm.
-func TestForgedRank(t *testing.T) {
+// Anybody can send a candidate a rank. A false one does no harm.
+func TestForgedRankIsHarmless(t *testing.T) {
 	c := &candidacy{name: "x", router: &signalRouter{candidacies: map[string]*candidacy{}, queues: map[string]*candidateQueue{}}}
 	c.router.candidacies[c.name] = c
 	for _, message := range []string{
@@ -70,7 +70,7 @@ func TestForgedRank(t *testing.T) {
 }
 
 // A process preempts nobody if it is no longer a candidate when its message arrives.
-func TestPreemptionOfOneThatIsOver(t *testing.T) {
+func TestWithdrawnCandidateDoesNotPreempt(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		term, b := joinAndLead(t, s), joinElection(t, s, "b")
 		time.Sleep(time.Second)
@@ -91,7 +91,7 @@ func TestPreemptionOfOneThatIsOver(t *testing.T) {
 
 // A candidate has ended, and nothing has happened in the election for an hour. Then it stands again, before the leader
 // has a view with it. It gets its place at once.
-func TestCandidateThatReturnsAfterAnHourStands(t *testing.T) {
+func TestCandidateThatReturnsAfterAnHourIsRanked(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c := joinAndLead(t, s).queue

@@ -13,7 +13,7 @@ import (
 
 // A candidate has lost its session, and goes on under another incarnation. It keeps its place among the
 // candidates of other priorities.
-func TestCandidateThatRejoinedStands(t *testing.T) {
+func TestRejoinedCandidateKeepsItsRank(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		b, link := joinLink(t, s, "b")
@@ -42,7 +42,7 @@ func TestCandidateThatRejoinedStands(t *testing.T) {
 
 // Evidence that is wrong takes a candidate out of the members' view for a while. Another candidate comes
 // meanwhile. The first one keeps its place.
-func TestCandidateThatWasWronglyMissedStands(t *testing.T) {
+func TestWronglySuspectedCandidateKeepsItsRank(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		term := campaign(t, electionWithGrace(t, a, 0))

@@ -199,7 +199,7 @@ func TestCampaignsOfOneNodeQueue(t *testing.T) {
 }
 
 // The context ends Grace before another process can take the claim, and Valid agrees.
-func TestGraceOfACutLeader(t *testing.T) {
+func TestDisconnectedLeaderStopsGraceBeforeTakeover(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const grace = 2 * time.Second
 		a, la := joinLink(t, s, "a")
@@ -239,7 +239,7 @@ func TestGraceOfACutLeader(t *testing.T) {
 
 // If a term is lost and nobody has taken the claim, the claim is given back without a call. Otherwise a
 // process that goes on would hold a claim under which nobody works.
-func TestLostTermIsGivenBack(t *testing.T) {
+func TestLostTermReleasesItsClaim(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const grace = 2 * time.Second
 		a, la := joinLink(t, s, "a")

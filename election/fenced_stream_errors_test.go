@@ -42,7 +42,7 @@ func checkPrompt(t *testing.T, what string, began time.Time) {
 
 // If nats.go refuses a message, the message was not sent, so its outcome is not in doubt. If nats.go would
 // always refuse it, Publish fails at once.
-func TestPublishThatIsNotSent(t *testing.T) {
+func TestUnsentPublishHasAKnownOutcome(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc := s.Connect()
 		js, _ := createOrdersStream(t, nc)

@@ -85,7 +85,7 @@ func TestFencedStreamRefusesADeposedLeader(t *testing.T) {
 
 // The fence's record was removed. The leader stores another one. A leader that was deposed cannot publish
 // even then.
-func TestFenceThatWasRemoved(t *testing.T) {
+func TestRemovedFenceIsStoredAgain(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		js, stream := createOrdersStream(t, s.Connect())
 		a, la := joinLink(t, s, "a")
@@ -112,7 +112,7 @@ func TestFenceThatWasRemoved(t *testing.T) {
 }
 
 // If an answer is lost, the message is still stored only once.
-func TestPublishInDoubt(t *testing.T) {
+func TestPublishWithLostReplyIsStoredOnce(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		l := s.Link()
 		js, stream := createOrdersStream(t, s.Connect(l.Options()...))
@@ -201,7 +201,7 @@ func contextWithoutDeadline(t *testing.T) context.Context {
 }
 
 // A message that can never be stored is refused at once, even without a deadline.
-func TestFencedStreamHasSubjects(t *testing.T) {
+func TestFencedStreamRefusesOtherSubjects(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		js, stream := createOrdersStream(t, s.Connect(), func(c *jetstream.StreamConfig) { c.Subjects = []string{"orders.>", "log.*.x"} })
 		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))

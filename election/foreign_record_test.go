@@ -88,7 +88,7 @@ func TestRecordIsRemovedDuringAnOutage(t *testing.T) {
 
 // A leader leaves without Resign. An hour later, the server has forgotten its PID, and only the election's
 // record still names it. The next processes must find that nobody leads.
-func TestForgottenLeader(t *testing.T) {
+func TestClaimOfAnExpiredPIDHasNoLeader(t *testing.T) {
 	natstest.Slow(t)
 	for name, lead := range map[string]func(*election.Election, context.Context) (*election.Term, error){
 		"Campaign": (*election.Election).Campaign, "Try": (*election.Election).Try,

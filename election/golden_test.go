@@ -5,15 +5,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/follower"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/preempt"
 )
 
-// TestLevelElections holds what candidates and leaders tell each other, and the record that
-// fences a stream.
-func TestLevelElections(t *testing.T) {
+// The messages between candidates and leaders, and the record that fences a stream, are encoded as the golden file says.
+func TestGoldenLevel1Messages(t *testing.T) {
 	g := natstest.OpenGolden(t, "level1/election.txt")
 	const token = 1<<50 + 7
 	g.Bytes("signal", []byte(routerSignalKind("a")))
@@ -31,18 +28,12 @@ func TestLevelElections(t *testing.T) {
 	checkGolden(t, g, "stream-fence", fenceRecord{Election: "boss", PID: "a", Term: 4, Token: token, Nonce: "n1"})
 }
 
-// TestLevel4Elections holds the records of a job's followers and of preemptions, and the schedule in a job's record.
-func TestLevel4Elections(t *testing.T) {
+// The job record, the messages and the claim that level 4 has extended are encoded as the golden file says.
+func TestGoldenLevel4Messages(t *testing.T) {
 	g := natstest.OpenGolden(t, "level4/election.txt")
 	at := time.Date(2027, 3, 1, 3, 0, 0, 0, time.UTC)
 	const schedule = "CRON_TZ=Europe/Berlin 0 3 * * *"
-	checkGolden(t, g, "follower", follower.Record{
-		Key: follower.Key("a", "backup"), PID: "a", Inc: 1017, Host: "h1", Job: "backup", Schedule: schedule, Since: at, Changed: true, Stopped: true,
-	})
-	g.Bytes("preemption-key", []byte(lease.KeyEntry("boss", preempt.Key)))
-	checkGolden(t, g, "preemption", preempt.Record{PID: "a", Priority: 10, At: at, ShortTerms: 2, NotBefore: at.Add(20 * time.Second)})
 	checkGolden(t, g, opCancel, controlMsg{Op: opCancel, Name: "backup", Token: 1024, ID: "i1"})
-	g.Bytes("cancel-request", cancelRequest(1024))
 	checkGolden(t, g, "canceled-run", Run{PID: "a", Began: at, Attempt: 1, Failure: "canceled", Canceled: true})
 	g.JSON("candidates", natstest.Must(json.Marshal(waitingMsg{"boss", "i1", []waitingEntry{{"b", 1017, 2}}}))(t))
 	g.JSON("deleted-claim", natstest.Must(json.Marshal(lease.ClaimRecord{State: "released", Deleted: true}))(t))

@@ -1,13 +1,13 @@
 package election
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
 )
@@ -41,7 +41,7 @@ func (e *Election) AskCancel(ctx context.Context) (Run, error) {
 		err = fmt.Errorf("%w: %s uses a release before 0.4.0, which cannot cancel a run", errors.ErrUnsupported, leader.PID)
 	}
 	if err == nil {
-		err = e.host.Session.StoreRunRequest(ctx, e.cfg.Name, cancelRequest(leader.Token))
+		err = electionrecord.StoreRunRequest(ctx, e.host.Session, e.cfg.Name, electionrecord.CancelRequest(leader.Token))
 	}
 	if err == nil {
 		_, err = e.requestStepDown(ctx, leader, controlMsg{Op: opCancel}, leader.endedBefore)
@@ -71,9 +71,6 @@ func (e *Election) currentRun(ctx context.Context) (Leader, Run, error) {
 	return leader, run, err
 }
 
-// cancelRequest returns the stored form of a request to cancel the run of the term with this token.
-func cancelRequest(token uint64) []byte { return fmt.Appendf(nil, "cancel %d", token) }
-
 // handleCancel cancels the term's run if the request is also in the bucket. Any candidate may send the signal, but only
 // one with the permissions for this election can store the request. handleCancel does not block.
 func (t *Term) handleCancel() {
@@ -86,8 +83,7 @@ func (t *Term) handleCancel() {
 		defer t.checkingCancel.Store(false) // the requester resends its signal, so a failed read is retried
 		ctx, cancel := context.WithTimeout(t.ctx, cancelCheckTimeout)
 		defer cancel()
-		stored, err := t.e.host.Session.RunRequest(ctx, t.e.cfg.Name)
-		if err == nil && bytes.Equal(stored, cancelRequest(t.Token())) {
+		if stored, _ := electionrecord.HasRunRequest(ctx, t.e.host.Session, t.e.cfg.Name, electionrecord.CancelRequest(t.Token())); stored {
 			t.cancel(ErrCanceled)
 			t.e.cfg.Logger.Info("canceling the run on request", "election", t.e.cfg.Name, "pid", t.e.node.PID())
 		}

@@ -11,7 +11,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/natsfabric/natsfabric/internal/follower"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/wake"
@@ -45,8 +46,8 @@ func scheduleID(s Schedule) string {
 // A followerWriter keeps this process's follower record of one job up to date. One goroutine at a time uses it.
 type followerWriter struct {
 	e         *Election
-	record    follower.Record // Inc is that of the last successful write
-	announced wake.Signal     // set after each write in the background
+	record    electionrecord.FollowerRecord // Inc is that of the last successful write
+	announced wake.Signal                   // set after each write in the background
 }
 
 // announceFollower stores that this process follows the schedule id, until stop is called. The first write comes before
@@ -58,7 +59,7 @@ func (e *Election) announceFollower(ctx context.Context, id string) (announced <
 		return nil, func() {}
 	}
 	pid := e.host.Session.PID()
-	w := &followerWriter{e, follower.Record{Key: follower.Key(pid, e.cfg.Name), PID: pid, Job: e.cfg.Name, Schedule: id}, wake.NewSignal()}
+	w := &followerWriter{e, electionrecord.FollowerRecord{Key: bucketkey.JobFollower(pid, e.cfg.Name), PID: pid, Job: e.cfg.Name, Schedule: id}, wake.NewSignal()}
 	w.record.Host, _ = os.Hostname() // empty if it is unknown
 	stored := w.refresh(ctx)
 	ctx, cancel := context.WithCancel(ctx)
@@ -79,7 +80,7 @@ func (e *Election) announceFollower(ctx context.Context, id string) (announced <
 func (w *followerWriter) run(ctx context.Context, stored bool) {
 	for {
 		if stored {
-			wait, cancel := context.WithTimeout(ctx, follower.RefreshInterval)
+			wait, cancel := context.WithTimeout(ctx, electionrecord.FollowerRefreshInterval)
 			w.awaitNewIncarnation(wait)
 			cancel()
 		} else {
@@ -131,7 +132,7 @@ func (w *followerWriter) write(ctx context.Context) error {
 		return err
 	}
 	if w.record.Since.IsZero() {
-		old, ok := follower.Parse(previous)
+		old, ok := electionrecord.ParseFollower(previous)
 		w.record.Changed = ok && old.Schedule != w.record.Schedule
 		w.record.Since, err = bucket.Clock(ctx)
 		if err != nil {
@@ -144,7 +145,7 @@ func (w *followerWriter) write(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := bucket.Put(ctx, kv.Write{Key: record.Key, Value: value, GuardRev: previous.Rev, TTL: follower.TTL}); err != nil {
+	if _, err := bucket.Put(ctx, kv.Write{Key: record.Key, Value: value, GuardRev: previous.Rev, TTL: electionrecord.FollowerTTL}); err != nil {
 		return err
 	}
 	w.record = record
@@ -152,14 +153,14 @@ func (w *followerWriter) write(ctx context.Context) error {
 }
 
 // activeFollowers reads the processes that follow the job's schedule now.
-func (e *Election) activeFollowers(ctx context.Context) ([]follower.Follower, error) {
+func (e *Election) activeFollowers(ctx context.Context) ([]electionrecord.Follower, error) {
 	bucket := e.host.Session.Bucket()
 	now, err := bucket.Clock(ctx)
 	if err != nil {
 		return nil, err
 	}
-	all, err := follower.List(ctx, bucket, e.cfg.Name, now)
-	return slices.DeleteFunc(all, func(f follower.Follower) bool { return !f.Active() }), err
+	all, err := electionrecord.ListFollowers(ctx, bucket, e.cfg.Name, now)
+	return slices.DeleteFunc(all, func(f electionrecord.Follower) bool { return !f.Active() }), err
 }
 
 // followerComparison returns scheduleState.compareFollowers for a process whose schedule is own. If the followers

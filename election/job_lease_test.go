@@ -103,7 +103,7 @@ func TestGuestAfterALostBucket(t *testing.T) {
 }
 
 // A call had to wait five hours for its server. The next night has its run all the same.
-func TestLateCall(t *testing.T) {
+func TestLateCallDoesNotSuppressTheNextRun(t *testing.T) {
 	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		e, begun := jobOf(t, s, "a", election.Config{}), 0
@@ -117,7 +117,7 @@ func TestLateCall(t *testing.T) {
 
 // Hosts follow a schedule. An update gives each a new command, and a person asks for a run. Nothing of that is a clash of
 // names, but a second team's command is.
-func TestScheduleWithUpdatesAndAsks(t *testing.T) {
+func TestUpdatesAndManualRunsAreNoNameClash(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var wg sync.WaitGroup
 		defer wg.Wait()
@@ -214,7 +214,7 @@ func TestAskRunOutlivesItsHost(t *testing.T) {
 
 // Repair rewrites the record that opened the bucket. Jobs do not take that for a lost bucket, and after a real loss
 // it does not shorten their wait.
-func TestJobsAfterARepair(t *testing.T) {
+func TestRepairDoesNotChangeTheWaitAfterALostBucket(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		natstest.RunBubble(t, fmt.Sprint("lost ", lost), func(t *testing.T, s *natstest.Server) {
 			join(t, s, "member")

@@ -10,7 +10,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-func TestNextRun(t *testing.T) {
+func TestDecidePeriodic(t *testing.T) {
 	at := func(hour int) time.Time { return time.Date(2027, 3, 1, hour, 0, 0, 0, time.UTC) }
 	done, broken := Run{PID: "a", Began: at(3), Ended: at(4), Attempt: 1}, Run{PID: "b", Began: at(3), Attempt: 1}
 	last := broken
@@ -46,7 +46,7 @@ func TestNextRun(t *testing.T) {
 }
 
 // Three hosts have one line in their crontabs. The job is done once for each time of the line, whichever period people type.
-func TestPeriods(t *testing.T) {
+func TestCrontabRunsOnceWithAnyUsualPeriod(t *testing.T) {
 	const h, day = time.Hour, 24 * time.Hour
 	nightly := []time.Duration{12 * h, 20 * h, day}
 	berlin, err := time.LoadLocation("Europe/Berlin")
@@ -90,7 +90,7 @@ func TestPeriods(t *testing.T) {
 }
 
 // A crontab calls each hour on working days. The record has the longest pause of each of its last days.
-func TestPauses(t *testing.T) {
+func TestLongestGapOfEachDayIsStored(t *testing.T) {
 	var rec jobRecord
 	for hour := range 15*24 + 2 {
 		if hour/24%7 < 5 {
@@ -145,7 +145,7 @@ func TestClockIsBehindForAMoment(t *testing.T) {
 }
 
 // No host is up on Monday, and a person does the job by hand. A host that starts in time on Tuesday does that day's job.
-func TestScheduleAfterARunByHand(t *testing.T) {
+func TestManualRunDoesNotSuppressTheNextScheduledRun(t *testing.T) {
 	monday := time.Date(2026, 12, 21, 3, 0, 0, 0, time.UTC)
 	byHand := Run{Began: monday.Add(6 * time.Hour), Ended: monday.Add(7 * time.Hour), Attempt: 1, Manual: true}
 	var rec jobRecord
@@ -168,8 +168,8 @@ func (a dailyAt) Next(t time.Time) time.Time {
 	return next
 }
 
-// TestPlan: processes follow a schedule and look each half hour. Each job takes two hours.
-func TestPlan(t *testing.T) {
+// Processes follow a schedule and look each half hour. Each job takes two hours.
+func TestDecideScheduledRunsAndMissesTimes(t *testing.T) {
 	type shift struct { // a time in which a process is there; all times are hours since a midnight
 		from, to int
 		plan     Schedule

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -115,7 +115,7 @@ func (j *Job) pastTimes() []*time.Time {
 
 // readJobRecord reads the latest job record and the server's clock. It retries until ctx is done.
 func (t *Term) readJobRecord(ctx context.Context) (rec jobRecord, now time.Time, err error) {
-	value, err := t.Get(ctx, lease.Runs)
+	value, err := t.Get(ctx, electionrecord.JobValue)
 	if err == nil {
 		rec, err = t.e.parseJobRecord(value)
 	}
@@ -133,12 +133,10 @@ func (t *Term) readJobRecord(ctx context.Context) (rec jobRecord, now time.Time,
 	}
 }
 
-func (e *Election) parseJobRecord(value []byte) (rec jobRecord, err error) {
-	if value == nil {
-		return rec, nil
-	}
-	if err := json.Unmarshal(value, &rec); err != nil {
-		return rec, fmt.Errorf("election %s: %w: value %s holds no runs", e.cfg.Name, ErrForeign, lease.Runs)
+func (e *Election) parseJobRecord(value []byte) (jobRecord, error) {
+	rec, err := electionrecord.ParseJob[jobRecord](value)
+	if err != nil {
+		return rec, fmt.Errorf("election %s: %w: value %s holds no runs", e.cfg.Name, ErrForeign, electionrecord.JobValue)
 	}
 	return rec, nil
 }
@@ -149,5 +147,5 @@ func (t *Term) writeJobRecord(ctx context.Context, rec jobRecord) error {
 	if err != nil {
 		return err
 	}
-	return t.Put(ctx, lease.Runs, value)
+	return t.Put(ctx, electionrecord.JobValue, value)
 }

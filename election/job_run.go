@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
@@ -163,7 +165,7 @@ func funcName(f any) string { return runtime.FuncForPC(reflect.ValueOf(f).Pointe
 
 // peekJobRecord reads the job record and the server's clock without leading, so the record may be stale.
 func (e *Election) peekJobRecord(ctx context.Context) (rec jobRecord, now time.Time, err error) {
-	value, err := e.host.Session.Entry(ctx, lease.KeyEntry(e.cfg.Name, lease.Runs))
+	value, err := e.host.Session.Entry(ctx, bucketkey.ElectionValue(e.cfg.Name, electionrecord.JobValue))
 	if err == nil {
 		rec, err = e.parseJobRecord(value)
 	}
@@ -361,7 +363,7 @@ func (t *Term) resultContext(ctx context.Context) (context.Context, context.Canc
 // Job returns the stored state of this election's job. It also works on a passive node. If the job has
 // never run, Runs is empty.
 func (e *Election) Job(ctx context.Context) (Job, error) {
-	value, err := e.host.Session.Entry(ctx, lease.KeyEntry(e.cfg.Name, lease.Runs))
+	value, err := e.host.Session.Entry(ctx, bucketkey.ElectionValue(e.cfg.Name, electionrecord.JobValue))
 	if err != nil {
 		return Job{}, fmt.Errorf("election %s: read the runs: %w", e.cfg.Name, err)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -79,8 +80,7 @@ func (e *Election) AskRun(ctx context.Context) (Run, error) {
 	if pid, err := e.liveLeader(ctx); err == nil && pid != "" && pid == string(before.PID) && before.Ended.IsZero() {
 		return before, e.publicError(ErrTaken)
 	}
-	// The signal names the last run, so it is void once any process has started a new one.
-	signal := []byte(before.Began.Format(time.RFC3339Nano))
+	signal := electionrecord.StartRequest(before.Began)
 	stored := false
 	for began, led := time.Now(), time.Now(); ; {
 		run, err := e.lastRun(ctx)
@@ -103,7 +103,7 @@ func (e *Election) AskRun(ctx context.Context) (Run, error) {
 			return Run{}, fmt.Errorf("election %s: %w: no process follows the schedule", e.cfg.Name, ErrNoCandidate)
 		default:
 			if !stored {
-				err := e.host.Session.StoreRunRequest(ctx, e.cfg.Name, signal)
+				err := electionrecord.StoreRunRequest(ctx, e.host.Session, e.cfg.Name, signal)
 				if errors.Is(err, fabric.ErrPermission) {
 					return Run{}, e.publicError(err)
 				}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 )
 
 // storedRequestLevel is the protocol level from which every process stores a run request before it signals it.
@@ -32,7 +34,7 @@ func (e *Election) runRequests() (_ <-chan time.Time, stop func(), err error) {
 			case <-ctx.Done():
 				return
 			case payload := <-signaled:
-				after, err := time.Parse(time.RFC3339Nano, string(payload))
+				after, err := electionrecord.ParseStartRequest(payload)
 				if err != nil || !e.runRequestPermitted(ctx, payload) {
 					continue
 				}
@@ -59,8 +61,8 @@ func (e *Election) runRequestPermitted(ctx context.Context, payload []byte) bool
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	stored, err := session.RunRequest(ctx, e.cfg.Name)
-	if err != nil || !bytes.Equal(stored, payload) {
+	stored, err := electionrecord.HasRunRequest(ctx, session, e.cfg.Name, payload)
+	if !stored {
 		e.cfg.Logger.Debug("ignored a run request that is not in the bucket", "election", e.cfg.Name, "err", err)
 		return false
 	}

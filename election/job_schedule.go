@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
@@ -191,7 +193,7 @@ func (e *Election) timeUntilDue(ctx context.Context, sched scheduleState) (time.
 		return 0, err
 	}
 	if errors.Is(err, ErrForeign) {
-		return 0, &lease.ForeignError{Key: lease.KeyEntry(e.cfg.Name, lease.Runs)}
+		return 0, &lease.ForeignError{Key: bucketkey.ElectionValue(e.cfg.Name, electionrecord.JobValue)}
 	}
 	if err != nil || rec.Since.IsZero() || rec.unmarkedAbandonedRun() != nil {
 		return 0, nil

@@ -145,7 +145,7 @@ func (a requestingSchedule) Next(t time.Time) time.Time {
 
 // A term ends just after it found nothing due. When the process leads again, the job is done, and then it is
 // done in time again.
-func TestEachLooksInTimeAfterALostTerm(t *testing.T) {
+func TestEachStaysOnScheduleAfterALostTerm(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const minute = time.Minute
@@ -218,7 +218,7 @@ func TestEachInANewBucket(t *testing.T) {
 
 // The processes that do a job end in the middle each time. One line in the log and the list of runs say that it
 // was given up, and it is done at the next time of its schedule.
-func TestEachTellsThatItGaveUp(t *testing.T) {
+func TestEachLogsAnAbandonedRunOnce(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var log bytes.Buffer
 		e := elect(t, join(t, s, "a"), election.Config{Name: "x", Logger: slog.New(slog.NewTextHandler(&log, nil))})

@@ -10,31 +10,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 )
-
-// keySteps is the key of the jobProgress among the values of an election.
-const keySteps = "fabric_steps"
-
-// A jobProgress holds the finished steps and the checkpoints of one run, across all its attempts. It is
-// stored as one value of [Term.Put].
-type jobProgress struct {
-	Job   time.Time               `json:"job"` // see Run.First
-	Steps map[string]finishedStep `json:"steps,omitempty"`
-	// Notes holds the last checkpoint of each unfinished step. The checkpoint outside any step has the
-	// empty name.
-	Notes map[string]json.RawMessage `json:"notes,omitempty"`
-}
-
-// A finishedStep is the result of a step, with the version of the program that produced it.
-type finishedStep struct {
-	Result json.RawMessage `json:"result"`
-	Build  string          `json:"build,omitempty"`
-}
 
 // A stepTracker follows one attempt through the steps of its job.
 type stepTracker struct {
-	jobProgress
+	electionrecord.Progress
 	visited map[string]bool // the finished steps that this attempt has run or skipped
 	current string          // the name of the step that is running
 }
@@ -82,8 +64,8 @@ func Step[T any](ctx context.Context, t *Term, name string, f func(context.Conte
 	if err != nil {
 		return v, fmt.Errorf("%w %q: %w", ErrStep, name, err)
 	}
-	err = t.storeProgress(ctx, func(p *jobProgress) {
-		p.Steps[name] = finishedStep{result, buildVersion()}
+	err = t.storeProgress(ctx, func(p *electionrecord.Progress) {
+		p.Steps[name] = electionrecord.FinishedStep{Result: result, Build: buildVersion()}
 		delete(p.Notes, name)
 	})
 	steps.visited[name] = err == nil
@@ -106,7 +88,7 @@ func (t *Term) Note(ctx context.Context, v any) error {
 	if bytes.Equal(note, steps.Notes[steps.current]) {
 		return nil
 	}
-	return t.storeProgress(ctx, func(p *jobProgress) { p.Notes[steps.current] = note })
+	return t.storeProgress(ctx, func(p *electionrecord.Progress) { p.Notes[steps.current] = note })
 }
 
 // Last decodes into v the last checkpoint that [Term.Note] stored in the current step, or outside any step.
@@ -134,16 +116,17 @@ func (t *Term) loadSteps(ctx context.Context) (*stepTracker, error) {
 	}
 	steps := &stepTracker{visited: map[string]bool{}}
 	if !run.Continues.IsZero() {
-		value, err := t.Get(ctx, keySteps)
+		value, err := t.Get(ctx, electionrecord.ProgressValue)
 		if err != nil {
 			return nil, err
 		}
-		if value != nil && json.Unmarshal(value, &steps.jobProgress) != nil {
-			return nil, fmt.Errorf("election %s: %w: value %s holds no steps", t.e.cfg.Name, ErrForeign, keySteps)
+		steps.Progress, err = electionrecord.ParseProgress(value)
+		if err != nil {
+			return nil, fmt.Errorf("election %s: %w: value %s holds no steps", t.e.cfg.Name, ErrForeign, electionrecord.ProgressValue)
 		}
 	}
 	if !steps.Job.Equal(run.First()) {
-		steps.jobProgress = jobProgress{Job: run.First()}
+		steps.Progress = electionrecord.Progress{Job: run.First()}
 	}
 	t.runProgress = steps
 	return steps, nil
@@ -151,10 +134,10 @@ func (t *Term) loadSteps(ctx context.Context) (*stepTracker, error) {
 
 // storeProgress applies change to the progress and stores it. The work is already done, so it continues
 // after ctx is done.
-func (t *Term) storeProgress(ctx context.Context, change func(*jobProgress)) error {
+func (t *Term) storeProgress(ctx context.Context, change func(*electionrecord.Progress)) error {
 	ctx, cancel := t.resultContext(ctx)
 	defer cancel()
-	p := jobProgress{t.runProgress.Job, map[string]finishedStep{}, map[string]json.RawMessage{}}
+	p := electionrecord.Progress{Job: t.runProgress.Job, Steps: map[string]electionrecord.FinishedStep{}, Notes: map[string]json.RawMessage{}}
 	maps.Copy(p.Steps, t.runProgress.Steps)
 	maps.Copy(p.Notes, t.runProgress.Notes)
 	change(&p)
@@ -164,10 +147,10 @@ func (t *Term) storeProgress(ctx context.Context, change func(*jobProgress)) err
 		_, err = t.updateRun(ctx, run, func(_ *jobRecord, run *Run, _ time.Time) { run.Attempt = 1 })
 	}
 	if err == nil {
-		err = t.Put(ctx, keySteps, value)
+		err = t.Put(ctx, electionrecord.ProgressValue, value)
 	}
 	if err == nil {
-		t.runProgress.jobProgress = p
+		t.runProgress.Progress = p
 	}
 	return err
 }
@@ -177,23 +160,20 @@ func (t *Term) storeProgress(ctx context.Context, change func(*jobProgress)) err
 func (t *Term) deleteProgress(ctx context.Context, run Run) {
 	ctx, cancel := context.WithTimeout(ctx, minResultTimeout)
 	defer cancel()
-	if t.runProgress == nil || t.runProgress.empty() {
-		var stored jobProgress
-		value, err := t.e.host.Session.Entry(ctx, lease.KeyEntry(t.e.cfg.Name, keySteps))
-		if err == nil && (json.Unmarshal(value, &stored) != nil || stored.empty()) {
+	if t.runProgress == nil || t.runProgress.Empty() {
+		value, err := t.e.host.Session.Entry(ctx, bucketkey.ElectionValue(t.e.cfg.Name, electionrecord.ProgressValue))
+		if stored, parseErr := electionrecord.ParseProgress(value); err == nil && (parseErr != nil || stored.Empty()) {
 			return
 		}
 	}
-	value, err := json.Marshal(jobProgress{Job: run.First()})
+	value, err := json.Marshal(electionrecord.Progress{Job: run.First()})
 	if err == nil {
-		err = t.Put(ctx, keySteps, value)
+		err = t.Put(ctx, electionrecord.ProgressValue, value)
 	}
 	if err != nil {
 		t.e.cfg.Logger.Warn("cannot delete the job's checkpoints; the next successful run will", "election", t.e.cfg.Name, "err", err)
 	}
 }
-
-func (p *jobProgress) empty() bool { return len(p.Steps) == 0 && len(p.Notes) == 0 }
 
 // logUnusedSteps logs the stored steps that a successful attempt did not use.
 func (t *Term) logUnusedSteps() {

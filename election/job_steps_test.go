@@ -102,7 +102,7 @@ func twoEffects(ctx context.Context, term *election.Term, name string, effects *
 
 // Steps belong to one job: a manual run resumes after a failure, and the next period starts from the first
 // step.
-func TestStepsOfOneJob(t *testing.T) {
+func TestStepsAreKeptOnlyWithinOneRun(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		e, dumps, full := electionWithGrace(t, join(t, s, "a"), 0), 0, errors.New("the disk is full")
 		job := func(result error) func(context.Context, *election.Term) error {
@@ -141,7 +141,7 @@ func TestStepsOfOneJob(t *testing.T) {
 }
 
 // A step that succeeds after its context was canceled is stored, and no further step begins.
-func TestStepAfterTheEnd(t *testing.T) {
+func TestStepThatSucceedsAfterCancellationIsStored(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		e, done := electionWithGrace(t, join(t, s, "a"), 0), ""
 		for _, want := range []string{"a", "ab"} {

@@ -70,7 +70,7 @@ func TestNextTermRepeatsTheReport(t *testing.T) {
 }
 
 // A host that lacks the job's program leaves the job to the next one.
-func TestNotBegun(t *testing.T) {
+func TestHostThatCannotStartTheJobLeavesItToAnother(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		missing := errors.Join(election.ErrNotBegun, errors.New("there is no backup.sh"))
 		a, b := jobOf(t, s, "a", election.Config{}), jobOf(t, s, "b", election.Config{})

@@ -5,16 +5,16 @@ import (
 	"encoding/json"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/pause"
-	"github.com/natsfabric/natsfabric/internal/preempt"
 )
 
 // preemptTimeout limits each read or write of the preemption record. After an error the leader hands over without a
 // delay, because the backoff must never be the reason why a preferred candidate does not lead.
 const preemptTimeout = 2 * time.Second
 
-// servePreemption waits out the backoff that package preempt asks for, and then ends the term in favor of
+// servePreemption waits out the backoff that the last preemption has earned, and then ends the term in favor of
 // the best candidate that still wants to preempt. At most one call per term runs at a time: see
 // candidateQueue.preempting.
 func (t *Term) servePreemption() {
@@ -35,7 +35,7 @@ func (t *Term) servePreemption() {
 		return
 	}
 	if err == nil {
-		record = preempt.Record{PID: next.pid, Priority: next.priority, At: now, ShortTerms: record.ShortTerms}
+		record = electionrecord.Preemption{PID: next.pid, Priority: next.priority, At: now, ShortTerms: record.ShortTerms}
 		if err := t.storePreemption(record); err != nil {
 			log.Debug("cannot record the preemption", "err", err)
 		}
@@ -45,22 +45,22 @@ func (t *Term) servePreemption() {
 
 // assessPreemption reads the record of the last preemption and the server's clock. If that preemption turns out to have
 // led to a short term, it stores the resulting backoff, for later leaders and for package status.
-func (t *Term) assessPreemption() (record preempt.Record, now time.Time, err error) {
+func (t *Term) assessPreemption() (record electionrecord.Preemption, now time.Time, err error) {
 	ctx, cancel := context.WithTimeout(t.ctx, preemptTimeout)
 	defer cancel()
 	session := t.e.host.Session
-	value, err := session.Entry(ctx, lease.KeyEntry(t.e.cfg.Name, preempt.Key))
+	value, err := session.Entry(ctx, bucketkey.ElectionValue(t.e.cfg.Name, electionrecord.PreemptionValue))
 	if err != nil {
 		return record, now, err
 	}
 	if now, err = session.Bucket().Clock(ctx); err != nil {
 		return record, now, err
 	}
-	var stored preempt.Record
-	if json.Unmarshal(value, &stored) != nil { // there is no record yet
+	stored, ok := electionrecord.ParsePreemption(value)
+	if !ok { // there is no record yet
 		return record, now, nil
 	}
-	leader := preempt.Leader{Priority: t.e.cfg.Priority, Since: now.Add(-time.Since(t.grant.Since)), Lease: t.e.node.Lease()}
+	leader := electionrecord.PreemptedLeader{Priority: t.e.cfg.Priority, Since: now.Add(-time.Since(t.grant.Since)), Lease: t.e.node.Lease()}
 	record = stored.Assess(leader, now)
 	if record.ShortTerms > stored.ShortTerms {
 		err = t.storePreemption(record)
@@ -68,12 +68,12 @@ func (t *Term) assessPreemption() (record preempt.Record, now time.Time, err err
 	return record, now, err
 }
 
-func (t *Term) storePreemption(record preempt.Record) error {
+func (t *Term) storePreemption(record electionrecord.Preemption) error {
 	ctx, cancel := context.WithTimeout(t.ctx, preemptTimeout)
 	defer cancel()
 	value, err := json.Marshal(record)
 	if err != nil {
 		return err
 	}
-	return t.Put(ctx, preempt.Key, value)
+	return t.Put(ctx, electionrecord.PreemptionValue, value)
 }

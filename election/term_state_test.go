@@ -110,7 +110,7 @@ func TestPutOfADeposedLeader(t *testing.T) {
 
 // A write whose outcome is unknown is either stored or not, and never after a later one. The term goes on
 // under its token, and observers see no change.
-func TestPutInDoubt(t *testing.T) {
+func TestPutWithUnknownOutcomeNeverOverwritesALaterOne(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
 		b := electionWithGrace(t, join(t, s, "b"), 0)
@@ -171,7 +171,7 @@ func TestPutInDoubt(t *testing.T) {
 
 // If the term ends while a write is in flight, it is unknown whether the server refuses that write. A write
 // that was never sent is certainly refused.
-func TestPutBesideResign(t *testing.T) {
+func TestPutDuringResignReportsItsOutcome(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
 		ea, eb := electionWithGrace(t, a, 0), electionWithGrace(t, join(t, s, "b"), 0)
@@ -231,7 +231,7 @@ func TestConcurrentPuts(t *testing.T) {
 	})
 }
 
-func TestForeignEntry(t *testing.T) {
+func TestGetRefusesAForeignValue(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		natstest.Request(t, s.Connect(), "$KV.fab_c_production.e.x.k", []byte("garbage"))

@@ -15,7 +15,7 @@ import (
 
 // The function of Lead gives the term up with the context that it got, which ends with the term. Resign and
 // Transfer succeed all the same.
-func TestGivingUpWithTheContextOfTheTerm(t *testing.T) {
+func TestResignAndTransferAcceptTheContextOfTheTerm(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := electionWithGrace(t, join(t, s, "a"), 0), electionWithGrace(t, join(t, s, "b"), 0)
 		for name, giveUp := range map[string]func(context.Context, *election.Term) error{

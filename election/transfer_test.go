@@ -62,7 +62,7 @@ func TestTransferToANamedCandidate(t *testing.T) {
 	})
 }
 
-func TestTransferToNobody(t *testing.T) {
+func TestTransferWithoutCandidateKeepsTheTerm(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		join(t, s, "b") // a member that does not stand
@@ -340,7 +340,7 @@ func TestAskResignOfLead(t *testing.T) {
 
 // If there are many candidates, only a few of them write when the claim is free. This holds after a
 // resignation, after a crash, and for the first leader.
-func TestManyCandidatesAreNoHerd(t *testing.T) {
+func TestFewOfManyCandidatesWriteTheClaim(t *testing.T) {
 	natstest.Slow(t)
 	const n = 100
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/roster"
-	"github.com/natsfabric/natsfabric/internal/seat"
 	"github.com/natsfabric/natsfabric/internal/token"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -176,8 +176,8 @@ func permissionsOf(c Config, s Scope) (p Permissions, err error) {
 	if s.Role < RoleObserver || s.Role > RoleAdmin {
 		return p, &ConfigError{"Role", fmt.Sprintf("%d is not a role", s.Role)}
 	}
-	if s.AtMost < 0 || s.AtMost > seat.Max {
-		return p, &ConfigError{"AtMost", fmt.Sprintf("%d is not between 1 and %d", s.AtMost, seat.Max)}
+	if s.AtMost < 0 || s.AtMost > electionrecord.MaxSlots {
+		return p, &ConfigError{"AtMost", fmt.Sprintf("%d is not between 1 and %d", s.AtMost, electionrecord.MaxSlots)}
 	}
 	if s.Micro && s.Role == RoleObserver {
 		return p, &ConfigError{"Micro", "an observer cannot be a micro service"}
@@ -238,11 +238,11 @@ func mergeUnique(lists ...[]string) (out []string) {
 // because a wildcard cannot match part of a subject token.
 func (s Scope) slotElections() (names []string) {
 	for _, name := range s.Elections {
-		if _, _, isSlot := seat.Parse(name); isSlot || name == "*" {
+		if _, _, isSlot := electionrecord.ParseSlot(name); isSlot || name == "*" {
 			continue
 		}
 		for number := range cmp.Or(s.AtMost, DefaultAtMost) {
-			names = append(names, seat.Election(name, number+1))
+			names = append(names, electionrecord.SlotElection(name, number+1))
 		}
 	}
 	return names

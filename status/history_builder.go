@@ -9,11 +9,11 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
-	"github.com/natsfabric/natsfabric/internal/seat"
 )
 
 // A historyBuilder turns the recorder's copies of the bucket's records into events. The records must be
@@ -346,10 +346,10 @@ func (e Event) About(name string) bool {
 	if e.Type == Lost || e.Type == Missing || e.Type == Began || e.Name == name || strings.Contains(e.led, " "+name+" ") {
 		return true
 	}
-	if limit, _, ok := seat.Parse(e.Name); ok && limit == name {
+	if limit, _, ok := electionrecord.ParseSlot(e.Name); ok && limit == name {
 		return true
 	}
-	if limit, ok := seat.CallOf(string(e.PID)); ok && limit == name {
+	if limit, ok := electionrecord.ParseLimitCallerPID(string(e.PID)); ok && limit == name {
 		return true
 	}
 	if e.Group != nil {

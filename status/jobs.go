@@ -3,7 +3,6 @@ package status
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"iter"
 	"slices"
 	"strings"
@@ -11,6 +10,8 @@ import (
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
@@ -118,7 +119,7 @@ func (r *reader) readJobs(ctx context.Context, s *snapshot) error {
 	}) {
 		return nil
 	}
-	entries, err := r.bucket.List(ctx, lease.KeyEntry("*", lease.Runs))
+	entries, err := r.bucket.List(ctx, bucketkey.ElectionValue("*", electionrecord.JobValue))
 	if err != nil {
 		return err
 	}
@@ -134,12 +135,15 @@ func (r *reader) readJobs(ctx context.Context, s *snapshot) error {
 func (s *snapshot) storedJobs() iter.Seq2[string, *election.Job] {
 	return func(yield func(string, *election.Job) bool) {
 		for _, e := range s.jobs {
-			var stored election.Job
 			value, err := lease.ValueOf(e)
-			if err != nil || json.Unmarshal(value, &stored) != nil || len(stored.Runs) == 0 && stored.Next.IsZero() {
+			if err != nil {
 				continue
 			}
-			if !yield(strings.Split(e.Key, ".")[1], &stored) {
+			stored, err := electionrecord.ParseJob[election.Job](value)
+			if err != nil || len(stored.Runs) == 0 && stored.Next.IsZero() {
+				continue
+			}
+			if name, _ := bucketkey.ElectionOf(e.Key); !yield(name, &stored) {
 				return
 			}
 		}

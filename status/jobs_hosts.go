@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/follower"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
 	"github.com/natsfabric/natsfabric/internal/roster"
@@ -37,7 +37,7 @@ const (
 
 // jobFollowers is what a snapshot knows about the processes that follow schedules.
 type jobFollowers struct {
-	byJob map[string][]follower.Follower
+	byJob map[string][]electionrecord.Follower
 	// complete is set if every process stores follower records, so that a job without any has no host. It is only
 	// determined if there is such a job.
 	complete bool
@@ -54,15 +54,17 @@ func (r *reader) readFollowers(ctx context.Context, s *snapshot) error {
 	if len(scheduled) == 0 {
 		return nil
 	}
-	all, err := follower.List(ctx, r.bucket, "*", s.now)
+	all, err := electionrecord.ListFollowers(ctx, r.bucket, "*", s.now)
 	if err != nil {
 		return err
 	}
-	s.followers.byJob = map[string][]follower.Follower{}
+	s.followers.byJob = map[string][]electionrecord.Follower{}
 	for _, f := range all {
 		s.followers.byJob[f.Job] = append(s.followers.byJob[f.Job], f)
 	}
-	unfollowed := func(job string) bool { return !slices.ContainsFunc(s.followers.byJob[job], follower.Follower.Active) }
+	unfollowed := func(job string) bool {
+		return !slices.ContainsFunc(s.followers.byJob[job], electionrecord.Follower.Active)
+	}
 	if slices.ContainsFunc(scheduled, unfollowed) {
 		s.followers.complete, err = r.allStoreFollowers(ctx, s)
 	}
@@ -100,7 +102,7 @@ func (r *reader) allStoreFollowers(ctx context.Context, s *snapshot) (bool, erro
 }
 
 // setHosts fills in which processes follow the schedule of j. inEffect identifies that schedule.
-func (j *Job) setHosts(inEffect string, followers []follower.Follower, complete bool, now time.Time) {
+func (j *Job) setHosts(inEffect string, followers []electionrecord.Follower, complete bool, now time.Time) {
 	j.Schedule, j.TimeZone = splitSchedule(inEffect)
 	firstSince := map[string]time.Time{} // by schedule: since when it has had one of its current followers
 	var lastRollout time.Time

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/seat"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 )
 
 // A Limit restricts how many commands run under one name at a time: see fabric-node lead --at-most.
@@ -31,7 +31,7 @@ func limitsOf(f *Fabric) []Limit {
 	limits := []Limit{}
 	members := slices.SortedFunc(slices.Values(f.Members), func(a, b Member) int { return cmp.Compare(a.Incarnation, b.Incarnation) })
 	for _, m := range members {
-		name, atMost, ok := seat.Wanted(m.Meta)
+		name, atMost, ok := electionrecord.ParseLimitMeta(m.Meta)
 		if !ok {
 			continue
 		}
@@ -43,7 +43,7 @@ func limitsOf(f *Fabric) []Limit {
 		l.AtMost = max(l.AtMost, atMost)
 		seated := false
 		for _, e := range f.Elections {
-			if of, number, ok := seat.Parse(e.Name); ok && of == name && e.PID == m.PID {
+			if of, number, ok := electionrecord.ParseSlot(e.Name); ok && of == name && e.PID == m.PID {
 				l.Seats, seated = append(l.Seats, Seat{number, m.PID, m.Host, e.Since}), true
 			}
 		}
@@ -57,6 +57,6 @@ func limitsOf(f *Fabric) []Limit {
 
 // isSeat reports whether an election is a seat of a limit.
 func isSeat(election string) bool {
-	_, _, ok := seat.Parse(election)
+	_, _, ok := electionrecord.ParseSlot(election)
 	return ok
 }

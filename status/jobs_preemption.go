@@ -2,14 +2,13 @@ package status
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/preempt"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
@@ -28,7 +27,7 @@ const minShortTerms = 2
 // term is followed by one of another leader.
 func (r *reader) readPreemptions(ctx context.Context, s *snapshot) (err error) {
 	if slices.ContainsFunc(s.electionRecords, func(v electionRecord) bool { return v.claim.Job == nil && v.claim.Term > 2*minShortTerms }) {
-		s.preemptions, err = r.bucket.List(ctx, lease.KeyEntry("*", preempt.Key))
+		s.preemptions, err = r.bucket.List(ctx, bucketkey.ElectionValue("*", electionrecord.PreemptionValue))
 	}
 	return err
 }
@@ -37,17 +36,17 @@ func (r *reader) readPreemptions(ctx context.Context, s *snapshot) (err error) {
 // has let its next chance to preempt pass.
 func (s *snapshot) addPreemptionLoops(f *Fabric) {
 	for _, entry := range s.preemptions {
-		var record preempt.Record
 		value, err := lease.ValueOf(entry)
-		if err != nil || json.Unmarshal(value, &record) != nil || record.ShortTerms < minShortTerms || token.CheckPID(record.PID) != nil {
+		record, ok := electionrecord.ParsePreemption(value)
+		if err != nil || !ok || record.ShortTerms < minShortTerms || token.CheckPID(record.PID) != nil {
 			continue
 		}
-		name := strings.Split(entry.Key, ".")[1]
+		name, _ := bucketkey.ElectionOf(entry.Key)
 		i := slices.IndexFunc(f.Elections, func(e Election) bool { return e.Name == name })
 		if i < 0 || f.Elections[i].PID != "" && f.Elections[i].Priority >= record.Priority {
 			continue
 		}
-		if f.Time.Sub(newest(record.At, record.NotBefore)) < preempt.ShortTerm {
+		if f.Time.Sub(newest(record.At, record.NotBefore)) < electionrecord.ShortTerm {
 			f.Elections[i].PreemptionLoop = &PreemptionLoop{fabric.PID(record.PID), record.ShortTerms, record.NotBefore.UTC()}
 		}
 	}

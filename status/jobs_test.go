@@ -10,9 +10,9 @@ import (
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/seat"
 )
 
 // TestJobs: what the leaders of an election have stored about a job becomes one value, and a problem if a person must look.
@@ -205,11 +205,11 @@ func TestJobEvents(t *testing.T) {
 func TestLimits(t *testing.T) {
 	f := &Fabric{
 		Members: []Member{
-			{PID: "a", Incarnation: 4, Meta: seat.Meta("x", 2)}, {PID: "b", Incarnation: 1, Meta: seat.Meta("x", 2)},
-			{PID: "c", Incarnation: 3, Meta: seat.Meta("x", 1)}, {PID: "d", Incarnation: 2, Meta: seat.Meta("x", 2)},
-			{PID: "e", Meta: seat.Meta("\x1b", 2)}, {PID: "f"},
+			{PID: "a", Incarnation: 4, Meta: electionrecord.LimitMeta("x", 2, 0)}, {PID: "b", Incarnation: 1, Meta: electionrecord.LimitMeta("x", 2, 0)},
+			{PID: "c", Incarnation: 3, Meta: electionrecord.LimitMeta("x", 1, 0)}, {PID: "d", Incarnation: 2, Meta: electionrecord.LimitMeta("x", 2, 0)},
+			{PID: "e", Meta: electionrecord.LimitMeta("\x1b", 2, 0)}, {PID: "f"},
 		},
-		Elections: []Election{{Name: "x", PID: "a"}, {Name: seat.Election("x", 1), PID: "d"}, {Name: seat.Election("x", 2), PID: "b"}},
+		Elections: []Election{{Name: "x", PID: "a"}, {Name: electionrecord.SlotElection("x", 1), PID: "d"}, {Name: electionrecord.SlotElection("x", 2), PID: "b"}},
 	}
 	want := []Limit{{Name: "x", AtMost: 2, Seats: []Seat{{Number: 1, PID: "d"}, {Number: 2, PID: "b"}}, Waiting: []fabric.PID{"c", "a"}}}
 	if got := limitsOf(f); !reflect.DeepEqual(got, want) {
@@ -261,7 +261,7 @@ type hourly struct{}
 func (hourly) Next(after time.Time) time.Time { return after.Truncate(time.Hour).Add(time.Hour) }
 
 func TestEventsOfSeatsAreAboutTheirLimit(t *testing.T) {
-	for _, e := range []Event{{Type: Leader, Name: seat.Election("gz", 2)}, {Type: Failed, PID: fabric.PID(seat.Caller("gz"))}} {
+	for _, e := range []Event{{Type: Leader, Name: electionrecord.SlotElection("gz", 2)}, {Type: Failed, PID: fabric.PID(electionrecord.LimitCallerPID("gz"))}} {
 		if !e.About("gz") || e.About("g") {
 			t.Errorf("%+v is about gz: %v, about g: %v; want only the first", e, e.About("gz"), e.About("g"))
 		}

@@ -6,8 +6,8 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/advice"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/seat"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
@@ -74,7 +74,7 @@ func (f *Fabric) checkDepartures(stalled bool) {
 			continue
 		}
 		p, details := Problem{Severity: Warning, PID: d.PID, isDeparture: true, causedBy: d.PID}, f.command("history %s", d.PID)
-		limit, call := seat.CallOf(string(d.PID))
+		limit, call := electionrecord.ParseLimitCallerPID(string(d.PID))
 		switch {
 		case call && !d.Connected: // the process was temporary, so it is not expected to rejoin
 			p.Fix = "rerun the command" + onHost(d.Host)

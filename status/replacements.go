@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/roster"
-	"github.com/natsfabric/natsfabric/internal/seat"
 )
 
 // A pod that is killed comes back under a new PID, so waiting for the old PID to rejoin would keep its warning for an hour.
@@ -108,6 +108,6 @@ func (f *Fabric) workTakenOver(d *Departure) bool {
 
 // isSlotCommand reports whether pid belongs to one run of lead --at-most.
 func isSlotCommand(pid fabric.PID) bool {
-	_, ok := seat.CallOf(string(pid))
+	_, ok := electionrecord.ParseLimitCallerPID(string(pid))
 	return ok
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
@@ -238,7 +239,7 @@ func (s *snapshot) addElections(f *Fabric) {
 	for _, v := range s.electionRecords {
 		h := v.claim.Holder(v.entry.Rev)
 		one := Election{Name: v.name, Term: v.claim.Term, Successor: fabric.PID(h.To), Seat: isSeat(v.name)}
-		one.Job = v.claim.Job != nil || len(jobs) > 0 && jobs[lease.KeyEntry(v.name, lease.Runs)]
+		one.Job = v.claim.Job != nil || len(jobs) > 0 && jobs[lease.KeyEntry(v.name, electionrecord.JobValue)]
 		ended, over := s.history.termEnd(v.name, v.claim.Term, s.now)
 		switch {
 		case v.foreign:

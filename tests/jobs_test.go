@@ -23,6 +23,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
@@ -124,11 +125,11 @@ var timestamp = regexp.MustCompile(`\d{4}-\d\d-\d\dT[\d:.]+Z`)
 func (c *cronHosts) advanceTime(d time.Duration) {
 	ctx := natstest.Within(c.t, waitTimeout)
 	err := c.clock.Lead(ctx, func(ctx context.Context, term *election.Term) error {
-		record, err := term.Get(ctx, lease.Runs)
+		record, err := term.Get(ctx, electionrecord.JobValue)
 		if err != nil || record == nil {
 			return err
 		}
-		return term.Put(ctx, lease.Runs, timestamp.ReplaceAllFunc(record, func(text []byte) []byte {
+		return term.Put(ctx, electionrecord.JobValue, timestamp.ReplaceAllFunc(record, func(text []byte) []byte {
 			at, _ := time.Parse(time.RFC3339Nano, string(text))
 			return at.Add(-d).AppendFormat(nil, time.RFC3339Nano)
 		}))

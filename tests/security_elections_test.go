@@ -10,10 +10,10 @@ import (
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/permission"
-	"github.com/natsfabric/natsfabric/internal/seat"
 )
 
 // limitedToReports returns a fabric in which c2 has permissions only for the election "reports".
@@ -78,8 +78,8 @@ func TestLimitedCandidateHasItsSlots(t *testing.T) {
 			return err
 		}
 		for name, want := range map[string]error{
-			seat.Election("reports", 1): nil, seat.Election("reports", last): nil,
-			seat.Election("reports", last+1): fabric.ErrPermission, seat.Election("payroll", 1): fabric.ErrPermission,
+			electionrecord.SlotElection("reports", 1): nil, electionrecord.SlotElection("reports", last): nil,
+			electionrecord.SlotElection("reports", last+1): fabric.ErrPermission, electionrecord.SlotElection("payroll", 1): fabric.ErrPermission,
 		} {
 			if err := try(name); !errors.Is(err, want) {
 				t.Errorf("AtMost %d: Try of %s = %v, want %v", atMost, name, err, want)

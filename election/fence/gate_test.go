@@ -164,7 +164,7 @@ func TestGateOrdersAnyArrival(t *testing.T) {
 	}
 }
 
-func TestGateRemembers(t *testing.T) {
+func TestGateKeepsItsHighestTokenWhenReopened(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "fence")
 	for token := uint64(10); token < 60; token += 10 {
 		g := open(t, path)

@@ -1,6 +1,4 @@
-// Package follower stores and reads which processes follow the schedule of a job. Package election uses the records to
-// notice that nobody is left for a job's schedule, and package status to list a job's hosts.
-package follower
+package electionrecord
 
 import (
 	"context"
@@ -8,25 +6,23 @@ import (
 	"slices"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 const (
-	// TTL is how long the server keeps a record. It only removes the records of processes that are gone: whether a
+	// FollowerTTL is how long the server keeps a record. It only removes the records of processes that are gone: whether a
 	// follower is alive depends on its lease.
-	TTL = time.Hour
-	// RefreshInterval is how often a follower rewrites its record, so that it does not expire.
-	RefreshInterval = TTL / 4
+	FollowerTTL = time.Hour
+	// FollowerRefreshInterval is how often a follower rewrites its record, so that it does not expire.
+	FollowerRefreshInterval = FollowerTTL / 4
 )
 
-// Key returns the key of the record that pid keeps for job. It accepts wildcards. The permissions of every member
-// allow it to write this key: see [lease.KeyLater].
-func Key(pid, job string) string { return "n." + token.WritePID(pid) + ".job." + job }
-
-// A Record says that one incarnation of a process follows the schedule of a job.
-type Record struct {
+// A FollowerRecord says that one incarnation of a process follows the schedule of a job. Package election uses
+// these records to decide whose schedule applies, and package status to list a job's hosts.
+type FollowerRecord struct {
 	Key      string    `json:"key"`
 	PID      string    `json:"pid"`
 	Inc      uint64    `json:"inc"`
@@ -40,15 +36,15 @@ type Record struct {
 	Stopped bool `json:"stopped,omitempty"`
 }
 
-// Parse returns the record in e. It reports false if e is empty or was not written by a follower.
-func Parse(e kv.Entry) (r Record, ok bool) {
-	ok = json.Unmarshal(e.Value, &r) == nil && token.CheckPID(r.PID) == nil && r.Key == e.Key && r.Key == Key(r.PID, r.Job)
+// ParseFollower returns the record in e. It reports false if e is empty or was not written by a follower.
+func ParseFollower(e kv.Entry) (r FollowerRecord, ok bool) {
+	ok = json.Unmarshal(e.Value, &r) == nil && token.CheckPID(r.PID) == nil && r.Key == e.Key && r.Key == bucketkey.JobFollower(r.PID, r.Job)
 	return r, ok
 }
 
-// A Follower is a Record together with the state of its process.
+// A Follower is a FollowerRecord together with the state of its process.
 type Follower struct {
-	Record
+	FollowerRecord
 	// Ended is zero while the process follows the schedule. Otherwise it is about when the process stopped, on the
 	// server's clock.
 	Ended time.Time
@@ -57,20 +53,20 @@ type Follower struct {
 // Active reports whether the process follows the schedule now.
 func (f Follower) Active() bool { return f.Ended.IsZero() }
 
-// List reads the current and recent followers of job, which may be the wildcard "*". now is the time on the server's
+// ListFollowers reads the current and recent followers of job, which may be the wildcard "*". now is the time on the server's
 // clock, read before the call.
-func List(ctx context.Context, b *kv.Bucket, job string, now time.Time) ([]Follower, error) {
-	entries, err := b.List(ctx, Key("*", job))
+func ListFollowers(ctx context.Context, b *kv.Bucket, job string, now time.Time) ([]Follower, error) {
+	entries, err := b.List(ctx, bucketkey.JobFollower("*", job))
 	if err != nil {
 		return nil, err
 	}
 	var followers []Follower
 	var keys []string
 	for _, e := range entries {
-		if r, ok := Parse(e); ok {
-			followers = append(followers, Follower{Record: r, Ended: e.Stored})
+		if r, ok := ParseFollower(e); ok {
+			followers = append(followers, Follower{FollowerRecord: r, Ended: e.Stored})
 			if !r.Stopped {
-				keys = append(keys, lease.KeyPID(r.PID), lease.KeySession(r.PID))
+				keys = append(keys, bucketkey.PIDClaim(r.PID), bucketkey.Session(r.PID))
 			}
 		}
 	}
@@ -85,8 +81,8 @@ func List(ctx context.Context, b *kv.Bucket, job string, now time.Time) ([]Follo
 	}
 	for i := range followers {
 		f := &followers[i]
-		claim := byKey[lease.KeyPID(f.PID)]
-		session, alive := lease.Alive(claim, byKey[lease.KeySession(f.PID)], now)
+		claim := byKey[bucketkey.PIDClaim(f.PID)]
+		session, alive := lease.Alive(claim, byKey[bucketkey.Session(f.PID)], now)
 		switch {
 		case f.Stopped:
 		case alive && session.Inc == f.Inc:

@@ -19,10 +19,6 @@ const MaxEntry = 64 << 10
 // KeyEntry returns the bucket's key for the value that the leaders of the election name store under key.
 func KeyEntry(name, key string) string { return "e." + name + "." + key }
 
-// Runs is the key, among the values of an election, under which the runs of its job are stored. An election
-// without a job has no such value.
-const Runs = "fabric_runs"
-
 // An EntryRecord is a value that the holder of a claim stores in the bucket.
 type EntryRecord struct {
 	Key   string `json:"key"`

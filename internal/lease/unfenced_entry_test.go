@@ -7,11 +7,11 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-func TestLevelRunRequest(t *testing.T) {
+func TestGoldenUnfencedEntry(t *testing.T) {
 	g := natstest.OpenGolden(t, "level4/run_request.txt")
 	const payload = "2026-12-21T10:30:00.123456789Z"
-	key := string(g.Bytes("key", []byte(KeyEntry("backup", runRequest))))
-	stored := g.JSON("record", encode(newRunRequest(key, "ops", []byte(payload), "nOnCe0123456789abcdefg")))
+	key := string(g.Bytes("key", []byte(KeyEntry("backup", "fabric_run_request"))))
+	stored := g.JSON("record", encode(newUnfencedEntry(key, "ops", []byte(payload), "nOnCe0123456789abcdefg")))
 	if got, err := ValueOf(kv.Entry{Key: key, Rev: 1 << 50, Value: stored}); err != nil || string(got) != payload {
 		t.Errorf("the stored request has the payload %q, %v, want %q", got, err, payload)
 	}

@@ -8,9 +8,9 @@ import (
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/roster"
-	"github.com/natsfabric/natsfabric/internal/seat"
 )
 
 // spareCampaigners is how many waiting processes campaign in addition to one for each slot. They make sure that a slot
@@ -56,7 +56,7 @@ func countAhead(view *roster.View, pid string) (ahead int) {
 		return 0
 	}
 	for _, m := range view.Members {
-		if m.Inc < self.Inc && seat.Precedes(m.Meta, self.Meta) {
+		if m.Inc < self.Inc && electionrecord.GetsSlotBefore(m.Meta, self.Meta) {
 			ahead++
 		}
 	}

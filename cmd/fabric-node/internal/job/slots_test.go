@@ -12,8 +12,8 @@ import (
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/seat"
 )
 
 // Only the head of a long queue campaigns for the slots, because each campaign reacts to every handover. The slots still
@@ -29,11 +29,11 @@ func TestOnlyTheHeadOfTheQueueCampaigns(t *testing.T) {
 		for i := range callers {
 			cfg := election.Config{Priority: i / urgent}
 			node := natstest.Must(fabric.Join(t.Context(), fabric.Config{
-				Cluster: "c", PID: fabric.PID(fmt.Sprint("p", i)), Meta: seat.MetaWithPriority("x", slots, cfg.Priority), NATS: []nats.Option{nats.InProcessServer(s.Link())},
+				Cluster: "c", PID: fabric.PID(fmt.Sprint("p", i)), Meta: electionrecord.LimitMeta("x", slots, cfg.Priority), NATS: []nats.Option{nats.InProcessServer(s.Link())},
 			}))(t)
 			var elections []*election.Election
 			for n := range slots {
-				cfg.Name = seat.Election("x", n+1)
+				cfg.Name = electionrecord.SlotElection("x", n+1)
 				elections = append(elections, natstest.Must(election.New(node, cfg))(t))
 			}
 			first = append(first, elections[0])

@@ -22,9 +22,9 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/server"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/seat"
 )
 
 // flags holds the flags of lead, cron and lock.
@@ -98,8 +98,8 @@ func (s *supervisor) checkFlags(fs *pflag.FlagSet) error {
 		return exit.Usagef("--require-success needs --once; without it, the exit code is always that of COMMAND")
 	case fs.Changed("max-late") && s.maxLate <= 0:
 		return exit.Usagef("--max-late %v: it must be positive", s.maxLate)
-	case fs.Changed("at-most") && (s.atMost < 1 || s.atMost > seat.Max):
-		return exit.Usagef("--at-most %d: choose between 1 and %d", s.atMost, seat.Max)
+	case fs.Changed("at-most") && (s.atMost < 1 || s.atMost > electionrecord.MaxSlots):
+		return exit.Usagef("--at-most %d: choose between 1 and %d", s.atMost, electionrecord.MaxSlots)
 	case s.atMost > 0 && s.period > 0:
 		return exit.Usagef("--at-most and --once cannot be combined; to limit jobs, make this the COMMAND of each: fabric-node lead LIMIT --at-most %d -- ...", s.atMost)
 	case s.preempt && (s.period > 0 || s.atMost > 0):
@@ -138,7 +138,7 @@ func (s *supervisor) electionNames() (names []string) {
 		return []string{s.name}
 	}
 	for n := range s.atMost {
-		names = append(names, seat.Election(s.name, n+1))
+		names = append(names, electionrecord.SlotElection(s.name, n+1))
 	}
 	return names
 }
@@ -195,7 +195,7 @@ func (s *supervisor) runAsMember(ctx context.Context, ep cli.Endpoint, out *even
 	cfg.Inbox = fabric.Inbox{Off: true}    // nobody would read it
 	cfg.Guest = s.isJob || s.lockLimit > 0 // short-lived processes would keep changing the list of members
 	if s.atMost > 0 {
-		cfg.PID, cfg.Meta = cmp.Or(cfg.PID, fabric.PID(seat.Caller(s.name))), seat.MetaWithPriority(s.name, s.atMost, s.priority)
+		cfg.PID, cfg.Meta = cmp.Or(cfg.PID, fabric.PID(electionrecord.LimitCallerPID(s.name))), electionrecord.LimitMeta(s.name, s.atMost, s.priority)
 	}
 	node, err := s.app.JoinWithin(ctx, cfg, s.serverWait())
 	if err != nil {

@@ -1,0 +1,25 @@
+// Package electionrecord declares and parses what elections and jobs store besides their claim: the values that package
+// election keeps under an election's name, the followers of a schedule, and the names and metadata of slots. The claim is
+// in package lease, because it is the same for elections and rosters.
+package electionrecord
+
+import "encoding/json"
+
+// The names of the values that package election stores among those of its users. bucketkey.ElectionValue returns their keys.
+const (
+	JobValue        = "fabric_runs"        // the runs and the schedule of a job; see [ParseJob]
+	ProgressValue   = "fabric_steps"       // a [Progress]
+	PreemptionValue = "fabric_preempt"     // a [Preemption]
+	RunRequestValue = "fabric_run_request" // see [StoreRunRequest]
+)
+
+// ParseJob parses the value [JobValue]. A nil value is a job that has never run.
+//
+// J is election.Job, or a struct that embeds it. That public type is the record's only declaration, because its JSON is
+// the stored form. It cannot be declared here, since it refers to package fabric, which imports this one.
+func ParseJob[J any](value []byte) (job J, err error) {
+	if value != nil {
+		err = json.Unmarshal(value, &job)
+	}
+	return job, err
+}
