@@ -12,6 +12,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/memberrecord"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -80,13 +81,13 @@ func CheckDelete(ctx context.Context, node *fabric.Node, group string) error {
 // liveMembers returns the members of a group whose leases seem valid, sorted. It reads the member records instead of the
 // view, because nobody updates the view after the last member has gone.
 func liveMembers(ctx context.Context, bucket *kv.Bucket, group string) ([]fabric.PID, error) {
-	entries, err := bucket.List(ctx, memberKey(group, "*"))
+	entries, err := bucket.List(ctx, memberrecord.Key(group, "*"))
 	if err != nil {
 		return nil, err
 	}
 	live := make([]fabric.PID, len(entries))
 	err = kv.Each(ctx, len(entries), func(ctx context.Context, i int) error {
-		record, ok := parseMemberRecord(entries[i])
+		record, ok := memberrecord.Parse(entries[i])
 		if !ok && entries[i].Value != nil {
 			return &lease.ForeignError{Key: entries[i].Key}
 		}

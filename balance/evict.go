@@ -12,6 +12,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/memberrecord"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
@@ -45,7 +46,7 @@ func parseEviction(e kv.Entry) (x eviction, ok bool) {
 // markEvicted sets whether m, whose record is w, is evicted. The newest eviction of the PID decides or, if
 // that has expired, the previous view. For that fallback, the view also stores when the node of an evicted
 // member joined.
-func (t *memberTracker) markEvicted(m *roster.Member, w memberRecord, view viewIndex) {
+func (t *memberTracker) markEvicted(m *roster.Member, w memberrecord.Record, view viewIndex) {
 	x, known := t.evictions[w.PID]
 	if old := view.members[w.PID]; !known && old != nil && old.Evicted {
 		x = eviction{Inc: old.Inc, Node: old.Since}
@@ -94,12 +95,12 @@ func setEvicted(ctx context.Context, node *fabric.Node, group string, pid fabric
 	}
 	x := eviction{Key: evictionKey(group, string(pid)), PID: string(pid), Since: time.Now().UTC(), Nonce: nuid.Next()}
 	if evicted {
-		e, err := host.Session.Bucket().Get(ctx, memberKey(group, x.PID))
+		e, err := host.Session.Bucket().Get(ctx, memberrecord.Key(group, x.PID))
 		if err != nil {
 			return fmt.Errorf("balance: evict %s: %w", pid, err)
 		}
 		x.Inc = m.Inc
-		if w, ok := parseMemberRecord(e); ok && w.Inc == m.Inc {
+		if w, ok := memberrecord.Parse(e); ok && w.Inc == m.Inc {
 			x.Node = w.Since
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/memberrecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
@@ -113,7 +114,7 @@ func TestEvictionOutlastsItsRecord(t *testing.T) {
 		view := &roster.View{Key: "v", Epoch: 3, Members: []*roster.Member{&tt.old}}
 		c := memberTracker{
 			m: &member{}, reservedUntil: map[string]time.Time{}, evictions: map[string]eviction{},
-			records: map[string]memberRecord{"w": {Key: "w", PID: "a", Inc: 7, Since: node}},
+			records: map[string]memberrecord.Record{"w": {Key: "w", PID: "a", Inc: 7, Since: node}},
 		}
 		for _, x := range tt.records {
 			c.evictions[x.PID] = x

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/memberrecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
 // TestLevelGroups holds the records of a group beside its claim and view.
@@ -19,11 +19,11 @@ func TestLevelGroups(t *testing.T) {
 	cfg := Config{Group: "g1"}
 	zoned := Config{Group: "g1", Zone: "eu", PerZone: true}
 
-	w := memberRecord{
-		Key: memberKey("g1", "a"), PID: "a", Inc: inc, Acked: 7, RejoinMS: 30000, Gone: true, Since: since,
-		Ask: roster.Ask{Workers: 2, Passive: true, Idle: true, Weight: 3, Zone: "eu", Kind: "sticky", Parts: 9, Stay: 5},
+	w := memberrecord.Record{
+		Key: memberrecord.Key("g1", "a"), PID: "a", Inc: inc, Acked: 7, RejoinMS: 30000, Gone: true, Since: since,
+		Request: memberrecord.Request{Workers: 2, Passive: true, Idle: true, Weight: 3, Zone: "eu", Kind: "sticky", Parts: 9, Stay: 5},
 	}
-	if got, ok := parseMemberRecord(kv.Entry{Key: w.Key, Value: g.JSON("wish", encoded(t, w))}); !ok || got != w {
+	if got, ok := memberrecord.Parse(kv.Entry{Key: w.Key, Value: g.JSON("wish", encoded(t, w))}); !ok || got != w {
 		t.Errorf("the member record of level 1 is read as %+v, %v, want %+v", got, ok, w)
 	}
 	x := eviction{Key: evictionKey("g1", "a"), PID: "a", Inc: inc, Since: since, Nonce: nonce, Node: since}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/memberrecord"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
@@ -16,24 +17,6 @@ import (
 // membershipCounter numbers the memberships of this process. Writes that one process sends through two
 // servers can be reordered, so the number is what identifies a late record of an earlier membership.
 var membershipCounter atomic.Uint64
-
-// A memberRecord is the stored request of a member to its group.
-type memberRecord struct {
-	Key string `json:"key"`
-	PID string `json:"pid"`
-	Inc uint64 `json:"inc"`
-	roster.Ask
-	// Acked acknowledges revocations: the member has released everything that the views up to this epoch
-	// took from it.
-	Acked    uint64 `json:"acked,omitempty"`
-	RejoinMS int64  `json:"rejoin_ms,omitempty"`
-	Gone     bool   `json:"gone,omitempty"`
-	// Since is when the member's node joined the fabric. It is the same in all incarnations of
-	// one node.
-	Since time.Time `json:"since,omitzero"`
-}
-
-func memberKey(group, pid string) string { return lease.KeyGroupMember(group, pid) }
 
 // goneRecordTTL is how long the server keeps the record of a member that has gone.
 const goneRecordTTL = time.Minute
@@ -83,9 +66,9 @@ func (m *member) writeRecord(ctx context.Context, inc uint64, gone bool) error {
 			m.since = self.Since
 		}
 	}
-	w := memberRecord{
-		Key: memberKey(m.cfg.Group, string(m.node.PID())), PID: string(m.node.PID()), Inc: inc,
-		Ask: m.ask, Acked: m.acked, RejoinMS: m.cfg.Rejoin.Milliseconds(), Gone: gone,
+	w := memberrecord.Record{
+		Key: memberrecord.Key(m.cfg.Group, string(m.node.PID())), PID: string(m.node.PID()), Inc: inc,
+		Request: m.ask, Acked: m.acked, RejoinMS: m.cfg.Rejoin.Milliseconds(), Gone: gone,
 		Since: m.since,
 	}
 	m.mu.Unlock()

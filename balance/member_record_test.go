@@ -17,6 +17,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/memberrecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
@@ -33,9 +34,9 @@ func joinGroupIntercepted(t *testing.T, s *natstest.Server, pid string, cfg Conf
 // A coordinator keeps no state for member records that were removed. That matters in a group of pods, where
 // each PID is used only once.
 func TestCoordinatorForgetsRemovedRecords(t *testing.T) {
-	c := memberTracker{records: map[string]memberRecord{}, entries: map[string]kv.Entry{}}
+	c := memberTracker{records: map[string]memberrecord.Record{}, entries: map[string]kv.Entry{}}
 	for i := range 100 {
-		w := memberRecord{Key: memberKey("g", fmt.Sprint("pod-", i)), PID: fmt.Sprint("pod-", i), Inc: 1}
+		w := memberrecord.Record{Key: memberrecord.Key("g", fmt.Sprint("pod-", i)), PID: fmt.Sprint("pod-", i), Inc: 1}
 		value := encoded(t, w)
 		c.applyRecord(kv.Entry{Key: w.Key, Rev: 2, Value: value})
 		if len(c.records) != 1 {
@@ -169,7 +170,7 @@ func TestMemberRecordsOfShortJobs(t *testing.T) {
 			}
 			time.Sleep(5 * time.Minute)
 		}
-		memberRecords, err := reader.List(t.Context(), memberKey("g", "*"))
+		memberRecords, err := reader.List(t.Context(), memberrecord.Key("g", "*"))
 		if err != nil || len(memberRecords) > 3 {
 			t.Errorf("%d member records are left, %v; want those of the last job at most", len(memberRecords), err)
 		}
@@ -191,16 +192,16 @@ func TestPlacesOfALongTimeAgo(t *testing.T) {
 }
 
 // recordOf reads what a member asks for, as the bucket holds it.
-func recordOf(t *testing.T, m *testMember) (w memberRecord) {
+func recordOf(t *testing.T, m *testMember) (w memberrecord.Record) {
 	t.Helper()
-	e, err := inside.Host(m.node).Session.Bucket().Get(within(t, time.Minute), memberKey("g", string(m.node.PID())))
+	e, err := inside.Host(m.node).Session.Bucket().Get(within(t, time.Minute), memberrecord.Key("g", string(m.node.PID())))
 	natstest.Check(t, err)
 	natstest.Check(t, json.Unmarshal(e.Value, &w))
 	return w
 }
 
 // storeLate stores a member record of m as if the write had been delayed for a long time.
-func storeLate(t *testing.T, m *testMember, w memberRecord) {
+func storeLate(t *testing.T, m *testMember, w memberrecord.Record) {
 	t.Helper()
 	natstest.Check(t, inside.Host(m.node).Session.Want(within(t, time.Minute), w.Key, w.Inc, encoded(t, w), 0))
 }
@@ -392,7 +393,7 @@ func TestStrictAfterAllHaveLeft(t *testing.T) {
 			c := joinGroupOn(t, n, nil, cfg)
 			c.awaitShare(t, time.Minute, 0, 1, 1)
 			time.Sleep(5 * time.Minute)
-			memberRecords, err := inside.Host(n).Session.Bucket().List(t.Context(), memberKey("g", "*"))
+			memberRecords, err := inside.Host(n).Session.Bucket().List(t.Context(), memberrecord.Key("g", "*"))
 			if err != nil || len(memberRecords) != 1 {
 				t.Errorf("%d member records are left, %v; want that of c", len(memberRecords), err)
 			}

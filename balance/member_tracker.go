@@ -4,13 +4,12 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
-	"strings"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/memberrecord"
 	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
-	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 // A coordinator removes obsolete member records every sweepInterval. The first sweep comes after
@@ -20,10 +19,10 @@ const (
 	firstSweepDelay = 5 * time.Second
 )
 
-// trackMembers is the roster.MemberSource of a group. A PID is a member if it has a memberRecord and is in
+// trackMembers is the roster.MemberSource of a group. A PID is a member if it has a member record and is in
 // the fabric's view under the same incarnation. So only the fabric decides who is alive.
 func (m *member) trackMembers(ctx context.Context, before *roster.View, report func(roster.Membership)) error {
-	watch, err := m.host.Session.Bucket().Watch(ctx, memberKey(m.cfg.Group, "*"))
+	watch, err := m.host.Session.Bucket().Watch(ctx, memberrecord.Key(m.cfg.Group, "*"))
 	if err != nil {
 		return err
 	}
@@ -43,7 +42,7 @@ func (m *member) trackMembers(ctx context.Context, before *roster.View, report f
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	t := memberTracker{m: m, initialView: before, records: map[string]memberRecord{}, entries: map[string]kv.Entry{}, reservedUntil: map[string]time.Time{}, endedCache: map[membershipID]bool{}, evictions: map[string]eviction{}}
+	t := memberTracker{m: m, initialView: before, records: map[string]memberrecord.Record{}, entries: map[string]kv.Entry{}, reservedUntil: map[string]time.Time{}, endedCache: map[membershipID]bool{}, evictions: map[string]eviction{}}
 	recordsRead, evictionsRead := false, false
 	for {
 		fabric, changed := m.host.Members.View()
@@ -88,25 +87,25 @@ func (m *member) trackMembers(ctx context.Context, before *roster.View, report f
 type memberTracker struct {
 	m             *member
 	initialView   *roster.View
-	records       map[string]memberRecord    // by key
-	entries       map[string]kv.Entry        // the stored form of records
-	reservedUntil map[string]time.Time       // for members that have gone, by PID; see Config.Rejoin
-	endedCache    map[membershipID]bool      // whether a membership's incarnation is known to have ended
-	firstSeen     map[membershipID]time.Time // when each present member was first seen
-	evictions     map[string]eviction        // the newest, by PID
+	records       map[string]memberrecord.Record // by key
+	entries       map[string]kv.Entry            // the stored form of records
+	reservedUntil map[string]time.Time           // for members that have gone, by PID; see Config.Rejoin
+	endedCache    map[membershipID]bool          // whether a membership's incarnation is known to have ended
+	firstSeen     map[membershipID]time.Time     // when each present member was first seen
+	evictions     map[string]eviction            // the newest, by PID
 	recentJoins   recentJoins
 }
 
-// A staleRecord is a memberRecord that sweepRecords should clean up: its member has left the group, or its
+// A staleRecord is a member record that sweepRecords should clean up: its member has left the group, or its
 // incarnation is not in the fabric's view. The record is changed only if it still has the revision rev.
 type staleRecord struct {
-	memberRecord
+	memberrecord.Record
 	rev uint64
 }
 
 // applyRecord applies a change to a member record.
 func (t *memberTracker) applyRecord(e kv.Entry) {
-	if w, ok := parseMemberRecord(e); ok {
+	if w, ok := memberrecord.Parse(e); ok {
 		was, known := t.records[e.Key]
 		if w.Gone && placement.ParseKind(w.Kind).Strict() && (was.Gone || !known) {
 			e.Seen = t.entries[e.Key].Seen // zero if this coordinator has never seen the member
@@ -127,15 +126,7 @@ func (t *memberTracker) applyEviction(e kv.Entry) {
 	}
 }
 
-// parseMemberRecord decodes a member record. ok is false if there is none, or if it is invalid.
-func parseMemberRecord(e kv.Entry) (w memberRecord, ok bool) {
-	err := json.Unmarshal(e.Value, &w)
-	// Permissions restrict a member to its own key, so a record that names another PID is forged.
-	return w, err == nil && w.Key == e.Key && strings.HasSuffix(w.Key, "."+token.WritePID(w.PID)) && w.Inc != 0 &&
-		len(w.Zone) <= token.MaxLen && len(w.Kind) <= token.MaxLen
-}
-
-func (w memberRecord) membership() membershipID { return membershipID{w.PID, w.Inc, w.Stay} }
+func membershipIn(w memberrecord.Record) membershipID { return membershipID{w.PID, w.Inc, w.Stay} }
 
 // currentMembers returns the group's members, and the time after which the result may change by itself. The
 // members are the nodes of the fabric that have a record, and the absent members of view whose indices are
@@ -157,13 +148,13 @@ func (t *memberTracker) currentMembers(ctx context.Context, fabric, view *roster
 	var members []*roster.Member
 	present := map[string]membershipID{}
 	for _, w := range t.records {
-		p.acked[w.membership()] = w.Acked
+		p.acked[membershipIn(w)] = w.Acked
 		if inFabric[w.PID] == w.Inc && !w.Gone {
 			o, _ := fabric.Find(w.PID)
-			m := &roster.Member{PID: w.PID, Inc: w.Inc, OwnOnly: o.OwnOnly, Ask: w.Ask}
+			m := &roster.Member{PID: w.PID, Inc: w.Inc, OwnOnly: o.OwnOnly, Ask: w.Request}
 			t.markEvicted(m, w, index)
 			members = append(members, m)
-			present[w.PID] = w.membership()
+			present[w.PID] = membershipIn(w)
 			delete(t.reservedUntil, w.PID)
 		}
 	}
@@ -181,7 +172,7 @@ func (t *memberTracker) currentMembers(ctx context.Context, fabric, view *roster
 			}
 		}
 		if isPresent {
-			if id.inc != o.Inc && t.records[memberKey(t.m.cfg.Group, o.PID)].RejoinMS > 0 {
+			if id.inc != o.Inc && t.records[memberrecord.Key(t.m.cfg.Group, o.PID)].RejoinMS > 0 {
 				p.rejoined[membershipOf(o)] = true
 			}
 			continue
@@ -189,7 +180,7 @@ func (t *memberTracker) currentMembers(ctx context.Context, fabric, view *roster
 		if left := t.reservationLeft(ctx, o, now); left > 0 {
 			m := *o
 			m.Given = roster.Given{Away: true}
-			t.markEvicted(&m, t.records[memberKey(t.m.cfg.Group, o.PID)], index)
+			t.markEvicted(&m, t.records[memberrecord.Key(t.m.cfg.Group, o.PID)], index)
 			members = append(members, &m)
 			recheck = min(recheck, left)
 		}
@@ -240,14 +231,14 @@ func (t *memberTracker) newestView() *roster.View {
 
 // reservationLeft returns how much longer the indices of an absent member stay reserved.
 func (t *memberTracker) reservationLeft(ctx context.Context, o *roster.Member, now time.Time) time.Duration {
-	w, known := t.records[memberKey(t.m.cfg.Group, o.PID)]
+	w, known := t.records[memberrecord.Key(t.m.cfg.Group, o.PID)]
 	if !known || w.Inc != o.Inc || w.RejoinMS <= 0 {
 		return 0
 	}
 	until, begun := t.reservedUntil[o.PID]
 	if !begun {
 		if until = now; !t.leftLongAgo(ctx, w) {
-			until = now.Add(w.rejoinWindow())
+			until = now.Add(rejoinWindow(w))
 		}
 		t.reservedUntil[o.PID] = until
 	}
@@ -257,23 +248,23 @@ func (t *memberTracker) reservationLeft(ctx context.Context, o *roster.Member, n
 // leftLongAgo reports whether the member of w, a record without a TTL, left so long before this coordinator
 // started that its reservation is over. This uses the server's clock, which is safe because it never
 // decides who may work.
-func (t *memberTracker) leftLongAgo(ctx context.Context, w memberRecord) bool {
+func (t *memberTracker) leftLongAgo(ctx context.Context, w memberrecord.Record) bool {
 	stored := t.entries[w.Key].Stored
 	if !w.Gone || stored.IsZero() {
 		return false
 	}
 	clock, err := t.m.host.Session.Bucket().Clock(ctx)
-	return err == nil && clock.Sub(stored) > goneRecordTTL+w.rejoinWindow()
+	return err == nil && clock.Sub(stored) > goneRecordTTL+rejoinWindow(w)
 }
 
-func (w memberRecord) rejoinWindow() time.Duration {
+func rejoinWindow(w memberrecord.Record) time.Duration {
 	return min(time.Duration(w.RejoinMS)*time.Millisecond, MaxRejoin)
 }
 
 // membershipEnded reports whether a membership has certainly ended. That is so if the member's record says
 // that it has left or joined again, or if the claim of its PID says that the incarnation has ended.
 func (t *memberTracker) membershipEnded(ctx context.Context, o *roster.Member) bool {
-	w, known := t.records[memberKey(t.m.cfg.Group, o.PID)]
+	w, known := t.records[memberrecord.Key(t.m.cfg.Group, o.PID)]
 	if known && w.Inc == o.Inc && (w.Gone && w.Stay == o.Stay || w.Stay > o.Stay) {
 		return true
 	}
@@ -319,8 +310,8 @@ func (m *member) sweepRecords(ctx context.Context, stale []staleRecord) {
 				continue
 			}
 			s.Gone = true
-			value, _ := json.Marshal(s.memberRecord) // cannot fail: it was JSON before
-			w = kv.Write{Key: s.Key, Value: value, GuardRev: s.rev, TTL: goneRecordTTL + s.rejoinWindow()}
+			value, _ := json.Marshal(s.Record) // cannot fail: it was JSON before
+			w = kv.Write{Key: s.Key, Value: value, GuardRev: s.rev, TTL: goneRecordTTL + rejoinWindow(s.Record)}
 		}
 		if _, err := m.host.Session.Bucket().Put(ctx, w); err != nil {
 			m.cfg.Logger.Debug("could not remove an old member record", "group", m.cfg.Group, "pid", s.PID, "err", err)

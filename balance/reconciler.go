@@ -71,7 +71,7 @@ func (a ackState) overdue() <-chan time.Time {
 }
 
 // A storedAck is the newest epoch whose revocations the incarnation inc has acknowledged in its stored
-// memberRecord.
+// member record.
 type storedAck struct{ inc, epoch uint64 }
 
 func newReconciler(m *member) *reconciler {

@@ -3,7 +3,6 @@ package status
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -17,6 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
+	"github.com/natsfabric/natsfabric/internal/memberrecord"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -213,8 +213,8 @@ func (r *reader) readGroupMembership(ctx context.Context, s *snapshot) error {
 			return err
 		}
 		for _, e := range entries {
-			var record struct{ Gone bool }
-			s.inGroup[e.Key] = json.Unmarshal(e.Value, &record) == nil && !record.Gone
+			record, ok := memberrecord.Parse(e)
+			s.inGroup[e.Key] = ok && !record.Gone
 		}
 	}
 	return nil
