@@ -3,7 +3,9 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,10 +14,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/sys/unix"
 
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -31,13 +36,14 @@ const (
 // first, and reaches the server through a proxy, and b can take over.
 type contractCell struct {
 	wrapper
-	t           *testing.T
-	server      *natstest.Server
-	url, fabric string
-	dir         string
-	proxy       *natstest.Proxy
-	hosts       int
-	standbyHost *proc
+	t            *testing.T
+	server       *natstest.Server
+	url, fabric  string
+	dir          string
+	proxy        *natstest.Proxy
+	hosts        int
+	standbyHost  *proc
+	standbyFlags []string
 }
 
 func newContractCell(t *testing.T, server *natstest.Server, w wrapper, row int) *contractCell {
@@ -109,7 +115,7 @@ func (c *contractCell) startPair(behavior string, flags ...string) *proc {
 
 // startStandby starts a second host, and returns when that can take over.
 func (c *contractCell) startStandby(host, behavior string) {
-	c.standbyHost = c.prepare(host, behavior).start()
+	c.standbyHost = c.prepare(host, behavior, c.standbyFlags...).start()
 	if c.standbyQuery == "" {
 		c.standbyHost.prints(c.standby)
 		return
@@ -156,10 +162,10 @@ func (c *contractCell) await(event string) string {
 	return strings.TrimSpace(until(c.t, "(?m)^"+regexp.QuoteMeta(event)+"(.*)\n", c.events)[1])
 }
 
-// awaitFirstAttempt waits until the command has started. If it has a message, that must be the first attempt at the first one.
-func (c *contractCell) awaitFirstAttempt() {
+// awaitFirstAttempt waits until the command has recorded its start as event. If it has a message, that must be the first attempt at the first one.
+func (c *contractCell) awaitFirstAttempt(event string) {
 	c.t.Helper()
-	if got := c.await("started"); got != "" && got != "1 1" {
+	if got := c.await(event); got != "" && got != "1 1" {
 		c.t.Errorf("the command has the sequence and attempt %s, want 1 1", got)
 	}
 }
@@ -192,4 +198,65 @@ func (c *contractCell) checkWorkIsGone() {
 	if unix.Flock(int(held.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
 		c.t.Error("the command is still running")
 	}
+}
+
+// problems returns the problems of the fabric, as JSON.
+func (c *contractCell) problems() string {
+	var status struct{ Problems json.RawMessage }
+	if text := c.query("status -o ndjson"); json.Unmarshal([]byte(text), &status) != nil {
+		return text
+	}
+	return string(status.Problems)
+}
+
+// checkFailures lets the command fail until status says so, and restarts the wrapper as a service manager would.
+func (c *contractCell) checkFailures() {
+	c.touch("broken")
+	start := func() *proc { return c.prepare("a", workFails, "--http", "127.0.0.1:0").start() }
+	a := start()
+	keepRunning := func(query func() string) func() string {
+		return func() string {
+			select {
+			case <-a.done:
+				a = start()
+			case <-time.After(time.Second):
+			}
+			return query()
+		}
+	}
+	until(c.t, `"code":"`+c.failureCode+`"[^}]*exit code 7`, keepRunning(c.problems))
+	if c.failureCode == "leader_failing" || c.isJob {
+		until(c.t, "fail.*exit code 7", func() string { return c.query("history") })
+	}
+	if c.failureCode == "work_failing" {
+		awaitStatusCode(c.t, a.httpURL()+"/readyz", http.StatusServiceUnavailable)
+	}
+	if !c.isService {
+		return // the problem ends with a run or a message that succeeds
+	}
+	natstest.Check(c.t, os.Remove(filepath.Join(c.dir, "broken")))
+	until(c.t, "started", keepRunning(c.events))
+	time.Sleep(lease.StableAfter - 10*time.Second)
+	until(c.t, "^false", func() string { text := c.problems(); return fmt.Sprint(strings.Contains(text, "_failing"), text) })
+	awaitStatusCode(c.t, a.httpURL()+"/readyz", http.StatusOK)
+}
+
+// checkLateStartFailure breaks the command while host b waits for its turn.
+func (c *contractCell) checkLateStartFailure() {
+	c.standbyFlags = c.retryFlags
+	a := c.startPair(workIdles)
+	c.writeCommand("#!/no/such/interpreter\n")
+	a.stop()
+	if c.exitsWithWork && c.retryFlags == nil {
+		c.standbyHost.exits(exit.NoCommand)
+		c.writeCommand(workScript)
+		c.prepare("b", workIdles).start()
+	} else {
+		until(c.t, "cannot start|job_not_started", c.problems)
+		c.writeCommand(workScript)
+		if c.isJob { // b would try again only after a minute
+			c.prepare("c", workIdles).start()
+		}
+	}
+	c.awaitFirstAttempt("successor")
 }

@@ -25,6 +25,11 @@ type wrapper struct {
 	standbyQuery string // if set, standby is printed by this command line instead
 	move         string // the command line that moves the work away from host a; GROUP is the fabric's only group
 
+	failureCode string   // the problem when its command keeps failing
+	retryFlags  []string // make it retry a command that cannot start
+
+	isService     bool // its command runs until it is stopped
+	startsAtOnce  bool // it does not wait for a turn before it starts its command
 	isJob         bool // its runs are recorded
 	runsOnce      bool // no host runs the command again after it has ended
 	exitsWithWork bool // the wrapper exits with the command's code
@@ -38,15 +43,34 @@ type wrapper struct {
 }
 
 var wrappers = []wrapper{
-	{name: "lead", args: "lead work", standby: "waiting to lead", move: "election transfer work b", exitsWithWork: true, takesStdin: true, servesHTTP: true, sharesPID: true},
-	{name: "once", args: "lead work --once 1h --label work", standby: "waiting to lead", move: "job cancel work",
-		isJob: true, runsOnce: true, exitsWithWork: true, takesStdin: true, servesHTTP: true, sharesPID: true},
-	{name: "cron", args: "cron --label work @every_3s work", standby: "WAITING", standbyQuery: "election show work", move: "job cancel work", isJob: true, servesHTTP: true, sharesPID: true},
-	{name: "lock", args: "lock work", standby: "waiting for the lock", exitsWithWork: true, takesStdin: true, sharesPID: true},
-	{name: "balance", args: "balance -p work", move: "group drain work a", servesHTTP: true, awaitTurn: (*contractWork).awaitFirstIndex},
-	{name: "consume", args: "consume STREAM -p work --key-token 2 --workers 1 --attempts 3", standby: "consuming", move: "group drain GROUP a", servesHTTP: true, moveWaits: true},
-	{name: "pipe", args: "pipe", standby: "campaigning", move: "election transfer work b",
-		exitsWithWork: true, servesHTTP: true, moveWaits: true, awaitTurn: (*contractWork).campaignOverPipe},
+	{
+		name: "lead", args: "lead work", standby: "waiting to lead", move: "election transfer work b", failureCode: "leader_failing",
+		retryFlags: []string{"--retry"}, isService: true, exitsWithWork: true, takesStdin: true, servesHTTP: true, sharesPID: true,
+	},
+	{
+		name: "once", args: "lead work --once 1h --label work", standby: "waiting to lead", move: "job cancel work", failureCode: "job_failed",
+		isJob: true, runsOnce: true, exitsWithWork: true, takesStdin: true, servesHTTP: true, sharesPID: true,
+	},
+	{
+		name: "cron", args: "cron --label work @every_3s work", standby: "WAITING", standbyQuery: "election show work", move: "job cancel work",
+		failureCode: "job_failed", isJob: true, servesHTTP: true, sharesPID: true,
+	},
+	{
+		name: "lock", args: "lock work", standby: "waiting for the lock",
+		exitsWithWork: true, takesStdin: true, sharesPID: true,
+	},
+	{
+		name: "balance", args: "balance -p work", move: "group drain work a", failureCode: "work_failing",
+		isService: true, servesHTTP: true, awaitTurn: (*contractWork).awaitFirstIndex,
+	},
+	{
+		name: "consume", args: "consume STREAM -p work --key-token 2 --workers 1", standby: "consuming", move: "group drain GROUP a",
+		failureCode: "consumer_stuck", servesHTTP: true, moveWaits: true,
+	},
+	{
+		name: "pipe", args: "pipe", standby: "campaigning", move: "election transfer work b", failureCode: "leader_failing",
+		isService: true, startsAtOnce: true, exitsWithWork: true, servesHTTP: true, moveWaits: true, awaitTurn: (*contractWork).campaignOverPipe,
+	},
 }
 
 // A situation is a row of TestCommandContract.
@@ -60,6 +84,7 @@ func canMove(w wrapper) bool { return w.move != "" }
 
 // The slowest situations come first.
 var situations = []situation{
+	{"keeps failing", func(w wrapper) bool { return w.failureCode != "" }, (*contractCell).checkFailures},
 	{"lease lost while running", nil, func(c *contractCell) { c.loseLease(workIsStubborn, func(*proc) {}) }},
 	{"lease lost after SIGTERM", nil, func(c *contractCell) {
 		c.loseLease(workIsStubborn, func(a *proc) { a.Process.Signal(syscall.SIGTERM); c.await("asked") })
@@ -105,6 +130,12 @@ var situations = []situation{
 		if c.exitsWithWork {
 			a.exits(exit.OK)
 		}
+		if c.runsOnce { // the next run would end the problem
+			until(c.t, "job_leftovers_killed", c.problems)
+		}
+		if c.isJob {
+			until(c.t, "left behind were killed", func() string { return c.query("job show work") })
+		}
 	}},
 	{"file on stdin", func(w wrapper) bool { return w.takesStdin }, func(c *contractCell) {
 		a := c.prepare("a", workReadsInput)
@@ -129,7 +160,24 @@ var situations = []situation{
 		a.prints("interpreter")
 		c.writeCommand(workScript)
 		c.prepare("b", workIdles).start()
-		c.awaitFirstAttempt()
+		c.awaitFirstAttempt("started")
+	}},
+	{"cannot be executed at the first start", func(w wrapper) bool { return w.exitsWithWork || !w.isJob }, func(c *contractCell) {
+		a := c.prepare("a", workIdles, c.retryFlags...)
+		c.writeCommand("no interpreter is named\n")
+		a.start().exits(exit.NotExecutable)
+		c.writeCommand(workScript)
+		c.prepare("b", workIdles).start()
+		c.awaitFirstAttempt("started")
+	}},
+	{"cannot start later", func(w wrapper) bool { return !w.startsAtOnce }, (*contractCell).checkLateStartFailure},
+	{"this period's run has failed", func(w wrapper) bool { return w.runsOnce }, func(c *contractCell) {
+		c.touch("broken")
+		c.prepare("a", workFails).start().exits(7)
+		again := c.prepare("a", workFails, "-q").start()
+		again.exits(exit.OK)
+		again.prints("failed.*exit code 7")
+		c.prepare("a", workFails, "--require-success").start().exits(exit.Failed)
 	}},
 	{"inner lock", nil, func(c *contractCell) {
 		c.prepare("a", workTakesALock).start()
@@ -159,7 +207,7 @@ var situations = []situation{
 			checkResponse(c.t, b.httpURL()+"/readyz", http.StatusServiceUnavailable)
 		}
 		c.server.Start()
-		c.awaitFirstAttempt()
+		c.awaitFirstAttempt("started")
 	}},
 	{"SIGUSR1, SIGUSR2 and SIGHUP", nil, func(c *contractCell) {
 		a := c.prepare("a", workIdles, "--grace", "1s").start()

@@ -75,15 +75,16 @@ func contractWorkMain() {
 	if unix.Flock(int(w.held.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
 		w.record("overlap")
 	}
+	attempt := strings.TrimSpace(os.Getenv("FABRIC_MESSAGE_SEQUENCE") + " " + os.Getenv("FABRIC_MESSAGE_ATTEMPT"))
 	if os.Mkdir("first", 0o700) != nil {
 		w.held.Close()
-		w.record("successor")
+		w.record("successor %s", attempt)
 		w.idle()
 	}
-	w.act(behavior)
+	w.act(behavior, attempt)
 }
 
-func (w *contractWork) act(behavior string) {
+func (w *contractWork) act(behavior, attempt string) {
 	user, term := make(chan os.Signal, 2), make(chan os.Signal, 1)
 	signal.Notify(user, syscall.SIGUSR1, syscall.SIGUSR2)
 	go func() {
@@ -98,7 +99,7 @@ func (w *contractWork) act(behavior string) {
 		w.startChild(workIsStubborn, false)
 		w.startChild(workIsStubborn, canFindStrays)
 	}
-	w.record("started %s", strings.TrimSpace(os.Getenv("FABRIC_MESSAGE_SEQUENCE")+" "+os.Getenv("FABRIC_MESSAGE_ATTEMPT")))
+	w.record("started %s", attempt)
 	switch behavior {
 	case workIsSlow, workIsStubborn:
 		select {

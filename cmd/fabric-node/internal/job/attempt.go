@@ -20,8 +20,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// shutdownSignalDelay is how long to wait for SIGTERM after that signal has terminated the job. When a host
-// shuts down, both processes get it in any order, and the run must count as interrupted and not as failed.
+// shutdownSignalDelay is how long to wait for SIGTERM after that signal has terminated the command. When a host
+// shuts down, both processes get it in any order, and the work must count as interrupted and not as failed.
 const shutdownSignalDelay = 250 * time.Millisecond
 
 // useJobDefaults applies the defaults of a job, unless flags or variables override them: a lease that
@@ -52,9 +52,6 @@ func (s *supervisor) runAttempt(ctx context.Context, term *election.Term, more .
 	}
 	err = s.runCommand(ctx, term, s.name, append(more, "FABRIC_NOTE="+path, "FABRIC_JOB="+run.First().UTC().Format(time.RFC3339Nano))...)
 	closeCheckpoint()
-	if exit.Code(err) == exit.Signal+int(syscall.SIGTERM) {
-		_ = pause.For(ctx, shutdownSignalDelay)
-	}
 	if err != nil && ctx.Err() != nil && s.transfer && term.Valid() { // the next leader must find the run interrupted
 		ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.app.Opts.Timeout)
 		defer cancel()
@@ -158,9 +155,10 @@ func (s *supervisor) supervise(ctx context.Context, p permit, release func(), mo
 	env := append(os.Environ(), "FABRIC_PID="+string(s.member.Node().PID())) // if a name occurs twice, the last value counts
 	result := process.Run(p.Context(), s.app, process.Spec{
 		Argv: s.argv, Env: append(env, more...), Stdin: stdin, Grace: s.grace, Shutdown: ctx, OnLoss: s.onLoss, Release: release,
+		OnStart: s.starts.Started,
 	})
-	if term, ok := p.(*election.Term); ok && s.isJob && result.LeftoversStopped && result.Code == exit.OK {
-		term.MarkLeftoversKilled()
+	if term, ok := p.(*election.Term); ok {
+		s.recordResult(ctx, term, result)
 	}
 	switch {
 	case result.Outcome == process.NotStarted:
@@ -173,6 +171,20 @@ func (s *supervisor) supervise(ctx context.Context, p permit, release func(), mo
 		return &exit.Error{Code: exit.Lost, Err: result.Cause}
 	}
 	return exit.LeadershipLost(result.Cause)
+}
+
+// recordResult marks the term with what went wrong, which is stored when the term or its run ends. The failure of a job is the
+// result of its function instead.
+func (s *supervisor) recordResult(ctx context.Context, term *election.Term, result process.Result) {
+	if result.Outcome == process.Exited && result.Code == exit.Signal+int(syscall.SIGTERM) {
+		_ = pause.For(ctx, shutdownSignalDelay)
+	}
+	switch {
+	case s.isJob && result.LeftoversStopped && result.Code == exit.OK:
+		term.MarkLeftoversKilled()
+	case !s.isJob && term.Context().Err() == nil:
+		term.Fail(result.Failure(ctx))
+	}
 }
 
 // commandInput returns the stdin of the command, or nil. The caller must call done when the command is gone.

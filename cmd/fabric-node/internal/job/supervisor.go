@@ -63,6 +63,7 @@ type supervisor struct {
 	grace      process.Grace
 	takesInput bool // the subcommand has the flag --stdin
 
+	starts        process.StartHistory
 	warnedOfInput bool // the log has said that stdin is ignored
 
 	// The fields below are set when the process has joined.

@@ -15,6 +15,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
 )
 
 // MaxCommandsInFlight is how many commands are executed at a time. At the limit, the bridge stops reading
@@ -63,6 +64,7 @@ type bridge struct {
 	grants        *grantTable
 	grantsChanged chan struct{} // closed and replaced whenever grants changes
 	roles         map[role]*activeRole
+	failure       error // set before programGone is closed, if the program has failed
 }
 
 // newBridge joins the fabric for a program that reads its events from w.
@@ -99,6 +101,14 @@ func (b *bridge) updateGrants(change func(*grantTable)) {
 	change(b.grants)
 	close(b.grantsChanged)
 	b.grantsChanged = make(chan struct{})
+}
+
+// recordFailure makes the member record, when it releases its terms and its PID, that the program has failed with err.
+func (b *bridge) recordFailure(err error) {
+	inside.Host(b.node).Session.ProgramFailed(err)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.failure = err
 }
 
 // markProgramGone records that the program has exited, which releases everything that it held.

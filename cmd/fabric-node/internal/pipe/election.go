@@ -42,4 +42,8 @@ func (b *bridge) holdTerm(ctx context.Context, active *activeRole, term *electio
 	b.emit(LeadingEvent{Type: "leading", Name: active.name, Term: term.Number(), Token: term.Token()})
 	<-ctx.Done()
 	b.revokeGrants(active, []int{0})
+	b.mu.Lock()
+	failure := b.failure
+	b.mu.Unlock()
+	term.Fail(failure)
 }

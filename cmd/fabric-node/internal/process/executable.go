@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
@@ -24,6 +25,22 @@ func CheckExecutable(name string) error {
 		return commandError(name, err)
 	}
 	return checkInterpreter(name, path)
+}
+
+// A StartHistory decides whether a wrapper retries a command that could not be started. It is safe for concurrent use.
+//
+// A deployment may remove a file for a moment, so the wrapper retries. But some faults pass [CheckExecutable], such as a script
+// without "#!" or a program for another system. If the command has never started, such a fault was there at start-up, and the
+// wrapper exits as it would have then.
+type StartHistory struct{ started atomic.Bool }
+
+// Started records that the command has started. It suits Spec.OnStart.
+func (h *StartHistory) Started() { h.started.Store(true) }
+
+// ShouldRetry reports whether to retry the command name, which could not be started because of err.
+func (h *StartHistory) ShouldRetry(name string, err error) bool {
+	code := exit.Code(err)
+	return h.started.Load() || code != exit.NotExecutable && code != exit.NoCommand || CheckExecutable(name) != nil
 }
 
 func commandError(name string, err error) error {

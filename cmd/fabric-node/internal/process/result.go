@@ -61,3 +61,15 @@ func (r Result) Err(shutdown context.Context) error {
 	}
 	return &exit.Error{Code: r.Code}
 }
+
+// Failure returns an error if the command has failed by itself, or could not be started. It returns nil if the command was asked to
+// finish, because its exit code then only says how it was interrupted.
+func (r Result) Failure(shutdown context.Context) error {
+	switch {
+	case r.Outcome == NotStarted:
+		return r.Cause
+	case r.Outcome != Exited, r.Code == exit.OK, r.keyboardInterrupt, shutdown.Err() != nil:
+		return nil
+	}
+	return &exit.Error{Code: r.Code}
+}

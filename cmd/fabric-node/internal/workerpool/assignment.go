@@ -28,42 +28,42 @@ func (p *pool) attachGroup(share func() balance.Share, token func(int) (uint64, 
 	close(p.joined)
 }
 
-// recordLease is the group's OnAssign. It records the context that ends when the member must stop all work. The workers watch that
+// recordHeld is the group's OnAssign. It records the context that ends when the member must stop all work. The workers watch that
 // themselves, because the group's callbacks may be waiting for one of them to finish.
-func (p *pool) recordLease(ctx context.Context, _ []int) {
+func (p *pool) recordHeld(ctx context.Context, _ []int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.lease = fabric.Held(ctx)
+	p.held = fabric.Held(ctx)
 }
 
-// liveLease returns the context of recordLease, or nil if there is none or it has ended.
-func (p *pool) liveLease() context.Context {
+// liveHeld returns the context of recordHeld, or nil if there is none or it has ended.
+func (p *pool) liveHeld() context.Context {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.lease == nil || p.lease.Err() != nil {
+	if p.held == nil || p.held.Err() != nil {
 		return nil
 	}
-	return p.lease
+	return p.held
 }
 
 // awaitOwnership waits until the member holds the index of w's assignment under the same total. It returns the
-// environment for the command, and the lease under which it runs. If a change makes that impossible, w gets a
+// environment for the command, and the context that ends with its lease. If a change makes that impossible, w gets a
 // new assignment or ctx is canceled.
-func (p *pool) awaitOwnership(ctx context.Context, w *worker) (env []string, lease context.Context, ok bool) {
+func (p *pool) awaitOwnership(ctx context.Context, w *worker) (env []string, held context.Context, ok bool) {
 	select {
 	case <-p.joined:
 	case <-ctx.Done():
 		return nil, nil, false
 	}
 	for {
-		d, lease := w.assignment.Load(), p.liveLease()
-		if now := p.share(); lease != nil && now.First >= 0 && now.Has(d.index) && now.Total == d.total {
+		d, held := w.assignment.Load(), p.liveHeld()
+		if now := p.share(); held != nil && now.First >= 0 && now.Has(d.index) && now.Total == d.total {
 			token, err := p.token(d.index)
 			switch {
 			case err == nil:
-				return append(slices.Clone(d.env), fmt.Sprint("FABRIC_WORKER_TOKEN=", token)), lease, ctx.Err() == nil
+				return append(slices.Clone(d.env), fmt.Sprint("FABRIC_WORKER_TOKEN=", token)), held, ctx.Err() == nil
 			case errors.Is(err, balance.ErrNotStrict):
-				return d.env, lease, ctx.Err() == nil
+				return d.env, held, ctx.Err() == nil
 			}
 		}
 		if pause.For(ctx, startPollInterval) != nil {

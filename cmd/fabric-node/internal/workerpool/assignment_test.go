@@ -16,6 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cmdtest"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
+	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -28,9 +29,9 @@ func newTestPool(t *testing.T, dir string, grace process.Grace) (*pool, *atomic.
 		flags: &Flags{onChange: ChangeRestart, restartPolicy: policyAlways, grace: grace},
 		argv:  []string{"sh", "-c", `trap "" TERM; : >"` + dir + `/$FABRIC_WORKER_INDEX"; exec sleep 1000`},
 		env:   os.Environ(), signalCtx: t.Context(), workersCtx: t.Context(), joined: make(chan struct{}),
-		result: make(chan error, 1),
+		result: make(chan error, 1), trackFailures: func() *lease.FailureTracker { return new(lease.Session).TrackFailures("g") },
 	}
-	p.recordLease(t.Context(), nil)
+	p.recordHeld(t.Context(), nil)
 	p.attachGroup(func() balance.Share { return *share.Load() }, func(int) (uint64, error) { return 0, balance.ErrNotStrict })
 	t.Cleanup(func() { p.stopWorkers(func(*worker) bool { return true }) })
 	return p, &share
@@ -49,9 +50,9 @@ func started(t *testing.T, dir string, indices ...string) {
 func TestLossDoesNotWaitForEarlierStops(t *testing.T) {
 	dir := t.TempDir()
 	p, share := newTestPool(t, dir, process.Grace{Finish: time.Hour})
-	lease, lose := context.WithCancel(t.Context())
+	held, lose := context.WithCancel(t.Context())
 	defer lose()
-	p.recordLease(lease, nil)
+	p.recordHeld(held, nil)
 	two := &balance.Share{First: 0, Workers: 2, Total: 3}
 	later := &balance.Share{First: 1, Workers: 2, Total: 3}
 	share.Store(two)

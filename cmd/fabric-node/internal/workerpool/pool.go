@@ -18,6 +18,8 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/work"
 )
@@ -46,6 +48,9 @@ type pool struct {
 	signalCtx    context.Context // canceled when this process receives a signal
 	workersCtx   context.Context // canceled when all workers must finish, because the pool ends
 
+	trackFailures func() *lease.FailureTracker // returns the tracker for a new worker
+	starts        process.StartHistory
+
 	joined chan struct{}             // closed when share and token are set
 	share  func() balance.Share      // returns the member's current share
 	token  func(int) (uint64, error) // returns the fencing token of an index that the member holds
@@ -57,7 +62,7 @@ type pool struct {
 	workerExited sync.Cond // with mu
 
 	mu               sync.Mutex      // guards the fields below
-	lease            context.Context // see recordLease
+	held             context.Context // see recordHeld
 	running          int             // workers that have not finished
 	stable           bool            // the member has indices, and no change is being applied
 	anyFinished      bool            // a worker has finished and will not be restarted
@@ -183,49 +188,62 @@ func (p *pool) startWorker(index int, s balance.Share) {
 	}()
 }
 
-// superviseWorker runs a worker's command, and restarts it with backoff as the policy says. finished is
-// false if the worker was stopped, or the command could not be started.
+// superviseWorker runs a worker's command, and restarts it with backoff as the policy says. A command that cannot be started is
+// retried under every policy, because it has not run. finished is false if the worker was stopped.
 func (p *pool) superviseWorker(ctx context.Context, w *worker) (code int, finished bool) {
+	failures := p.trackFailures()
+	defer failures.Reset()
 	for restarts := 0; ; restarts++ {
 		began := time.Now()
-		code, ok := p.runOnce(ctx, w)
+		result, ok := p.runOnce(ctx, w, failures)
+		started, policy := result.Outcome != process.NotStarted, p.flags.restartPolicy
 		switch {
 		case !ok:
 			return 0, false
-		case p.flags.restartPolicy == policyNever, p.flags.restartPolicy == policyOnFailure && code == exit.OK:
-			return code, true
+		case started && (policy == policyNever || policy == policyOnFailure && result.Code == exit.OK):
+			return result.Code, true
 		case time.Since(began) > stableUptime:
 			restarts = 0
 		}
+		if err := result.Failure(p.signalCtx); err != nil {
+			failures.Failed(err)
+		} else {
+			failures.Reset()
+		}
 		wait := pause.Exponential(minRestartDelay, maxRestartDelay, restarts)
-		p.app.Log.Warn("a worker exited and will be restarted", "worker", w.local, "code", code, "after", wait)
+		if started {
+			p.app.Log.Warn("a worker exited and will be restarted", "worker", w.local, "code", result.Code, "after", wait)
+		} else {
+			p.app.Log.Error("a worker cannot be started; retrying", "worker", w.local, "err", result.Cause, "after", wait)
+		}
 		if pause.For(ctx, wait) != nil {
 			return 0, false
 		}
 	}
 }
 
-// runOnce runs the command once. ok is false if the worker was stopped, or if the command could not be started.
-func (p *pool) runOnce(ctx context.Context, w *worker) (code int, ok bool) {
-	env, lease, ok := p.awaitOwnership(ctx, w)
+// runOnce runs the command once. ok is false if the worker was stopped, or if it has ended the pool.
+func (p *pool) runOnce(ctx context.Context, w *worker, failures *lease.FailureTracker) (result process.Result, ok bool) {
+	env, held, ok := p.awaitOwnership(ctx, w)
 	if !ok {
-		return 0, false
+		return result, false
 	}
 	changed := make(chan syscall.Signal, 1)
 	w.changed.Store(&changed)
 	defer w.changed.Store(nil)
-	result := process.Run(work.With(ctx, lease), p.app, process.Spec{
+	result = process.Run(work.With(ctx, held), p.app, process.Spec{
 		Argv: p.argv, Env: env, Grace: p.flags.grace, Notify: changed, LogAttrs: []any{"worker", w.local},
+		OnStart: func() { p.starts.Started(); failures.Started() },
 	})
 	switch {
-	case result.Outcome == process.NotStarted, result.KillError() != nil:
+	case result.KillError() != nil, result.Outcome == process.NotStarted && !p.starts.ShouldRetry(p.argv[0], result.Cause):
 		p.end(result.Err(p.signalCtx))
-	case result.Outcome == process.Exited:
-		return result.Code, ctx.Err() == nil
-	default:
+		return result, false
+	case result.Outcome == process.Stopped, result.Outcome == process.Lost:
 		p.recordStopResult(result)
+		return result, false
 	}
-	return 0, false
+	return result, ctx.Err() == nil
 }
 
 // recordStopResult records how a worker exited, if it was stopped because of a signal.
@@ -281,7 +299,7 @@ func (p *pool) setStable(settled bool) {
 // endIfAllFinished ends the pool if it is stable and all its workers have finished. Workers that have stopped for a
 // lost lease have not finished.
 func (p *pool) endIfAllFinished() {
-	if p.liveLease() == nil {
+	if p.liveHeld() == nil {
 		return
 	}
 	p.mu.Lock()
@@ -318,16 +336,17 @@ func Run(ctx context.Context, a *cli.App, ep cli.Endpoint, cfg balance.Config, f
 	defer a.NoteOutages(ctx, node)()
 	workersCtx, finishWorkers := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer finishWorkers(nil)
+	session := inside.Host(node).Session
 	p := &pool{
 		app: a, flags: f, changeSignal: signal, argv: argv, pid: node.PID(), signalCtx: ctx, workersCtx: workersCtx,
 		env: append(os.Environ(), "FABRIC_PID="+string(node.PID())), result: make(chan error, 1),
-		joined: make(chan struct{}),
+		joined: make(chan struct{}), trackFailures: func() *lease.FailureTracker { return session.TrackFailures(cfg.Group) },
 	}
 	p.workerExited.L = &p.mu
 	if err := p.writeState(balance.Share{First: -1}); err != nil { // an earlier run may have left a state file
 		return errors.Join(exit.Usagef("--state-file: %w", err), a.Leave(ctx, node, a.Opts.Timeout))
 	}
-	cfg.OnChange, cfg.OnAssign = p.applyShare, p.recordLease
+	cfg.OnChange, cfg.OnAssign = p.applyShare, p.recordHeld
 	// With --on-change restart, applyShare stops the workers of revoked indices together with those that it restarts. Stopping
 	// them in OnRevoke would take twice the grace.
 	if cfg.Mode != balance.Default && f.onChange != ChangeRestart {
@@ -339,6 +358,9 @@ func Run(ctx context.Context, a *cli.App, ep cli.Endpoint, cfg balance.Config, f
 	if err == nil {
 		p.attachGroup(g.Share, g.Token)
 		err = p.waitForEnd(ctx, g)
+		if err != nil && g.Context().Err() == nil {
+			session.ProgramFailed(err)
+		}
 	} else if ctx.Err() != nil {
 		err = nil
 	}
