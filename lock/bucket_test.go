@@ -1,6 +1,7 @@
 package lock_test
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -104,11 +105,16 @@ func TestPrintedPermissionsCoverLocks(t *testing.T) {
 
 	held, waiter := a.acquire(t, "x"), b.enqueue(t, "x")
 	natstest.Eventually(t, "the observer to see the waiter", func() bool { return natstest.Must(lock.List(t.Context(), observer, 1))(t).Waiting == 1 })
-	release(t, held)
-	release(t, successor(t, held, time.Minute, waiter))
+	context.AfterFunc(held.Context(), func() { release(t, held) })
+	natstest.Must(lock.Revoke(natstest.Within(t, time.Minute), b.node, "x"))(t)
+	held = successor(t, held, time.Minute, waiter)
 	if strings.Contains(s.Logs(), "Violation") {
 		t.Error("the server has denied something")
 	}
+	if _, err := lock.Revoke(natstest.Within(t, time.Minute), observer, "x"); !errors.Is(err, fabric.ErrPermission) || !held.Valid() {
+		t.Errorf("Revoke with an observer's permissions = %v, want ErrPermission; holder valid: %t", err, held.Valid())
+	}
+	release(t, held)
 	if _, err := join(t, s, "member", mutex, login).Acquire(natstest.Within(t, time.Minute), "x"); !errors.Is(err, fabric.ErrPermission) {
 		t.Errorf("Acquire with a member's permissions = %v, want ErrPermission", err)
 	}

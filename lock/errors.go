@@ -18,6 +18,10 @@ var (
 	ErrLost = errors.New("lock: lost")
 	// ErrReleased is the cause of a lock's context after [Lock.Release].
 	ErrReleased = errors.New("lock: released")
+	// ErrRevoked is the cause of a lock's context after [Revoke]. The lock is still held, so finish and release it.
+	ErrRevoked = errors.New("lock: revoked")
+	// ErrNotHeld means that [Revoke] found no holder.
+	ErrNotHeld = errors.New("lock: not held")
 	// ErrName means that a name is empty or longer than [MaxName].
 	ErrName = errors.New("lock: bad name")
 	// ErrConfig means that a setting is invalid. See [ConfigError].
@@ -32,6 +36,41 @@ type ConfigError struct {
 
 func (e *ConfigError) Error() string { return "lock: Config." + e.Field + ": " + e.Reason }
 func (e *ConfigError) Unwrap() error { return ErrConfig }
+
+// A RevokeError names a holder that has not released its lock after [Revoke]. Only stopping its process frees the lock then.
+// If the context of Revoke has ended, the error wraps its cause.
+type RevokeError struct {
+	Holder Holder
+	Reason RevokeFailure
+	cause  error
+}
+
+// A RevokeFailure says why a holder has not released its lock.
+type RevokeFailure string
+
+const (
+	StillHolding RevokeFailure = "still_holding" // it has got the request, and its work has not finished
+	NoReply      RevokeFailure = "no_reply"      // it may be paused or cut off
+	OlderRelease RevokeFailure = "older_release" // it runs a release of natsfabric that has no revocations
+)
+
+func (e *RevokeError) Error() string {
+	who := string(e.Holder.PID)
+	if e.Holder.Process != 0 {
+		who += fmt.Sprintf(" (process %d on %q)", e.Holder.Process, e.Holder.Host)
+	} else if e.Holder.Host != "" {
+		who += fmt.Sprintf(" (on %q)", e.Holder.Host)
+	}
+	switch e.Reason {
+	case NoReply:
+		return who + " does not reply"
+	case OlderRelease:
+		return who + " runs an older release, whose locks cannot be revoked"
+	}
+	return who + " was asked to finish, and still holds the lock"
+}
+
+func (e *RevokeError) Unwrap() error { return e.cause }
 
 // CheckName returns an error that wraps [ErrName] if name cannot be the name of a lock.
 func CheckName(name string) error {

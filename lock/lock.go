@@ -47,13 +47,14 @@ func newLock(r *request, hold *lease.Hold, token uint64, slot int) *Lock {
 func (l *Lock) Name() string { return l.request.name }
 
 // Context returns a context that is canceled before anyone else can get this lock's slot. It has the values of the
-// context that was passed to Acquire. Its cause is [ErrReleased], wraps [ErrLost], or is fabric.ErrClosed if the node
-// is leaving. Leave then waits for Release, but for no longer than [Config].Grace unless the lock is held by [Locker.Do].
-// [fabric.Held] of the context ends with it, except that it lasts while Leave waits for the function of Do.
+// context that was passed to Acquire. Its cause is [ErrReleased], wraps [ErrLost] or [ErrRevoked], or is fabric.ErrClosed
+// if the node is leaving. Leave then waits for Release, but for no longer than [Config].Grace unless the lock is held by
+// [Locker.Do]. [fabric.Held] of the context ends with it, except that it lasts after a [Revoke], and while Leave waits for
+// the function of Do.
 func (l *Lock) Context() context.Context { return l.ctx }
 
-// Valid reports whether the lock is held now. It reads the clock, so after a pause of the process it is false at once,
-// whereas the context is canceled a moment later.
+// Valid reports whether the lock is held now, and its context is not canceled. It reads the clock, so after a pause of the
+// process it is false at once, whereas the context is canceled a moment later.
 func (l *Lock) Valid() bool { return l.ctx.Err() == nil && l.hold.Valid(l.request.cfg.Grace) }
 
 // Token returns the fencing token. It is higher than that of every earlier holder of the same name and slot.

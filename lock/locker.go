@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/work"
 )
 
@@ -47,6 +48,8 @@ func New(node *fabric.Node, cfg Config) (*Locker, error) {
 		return nil, &ConfigError{"Limit", fmt.Sprintf("%d is not between 1 and %d", cfg.Limit, MaxLimit)}
 	case cfg.Grace < 0 || cfg.Grace >= node.Lease()/2:
 		return nil, &ConfigError{"Grace", fmt.Sprintf("%v is negative, or not less than half the lease of %v", cfg.Grace, node.Lease())}
+	case !inside.Host(node).Session.Candidate():
+		return nil, fmt.Errorf("lock: %w", fabric.ErrNotCandidate)
 	}
 	m, err := managerOf(node)
 	if err != nil {
@@ -107,6 +110,7 @@ func (l *Locker) acquire(ctx context.Context, r *request) (*Lock, error) {
 		select {
 		case <-r.answered:
 			if r.lock != nil {
+				r.countWait(&m.session.LockWaits.Acquired)
 				return r.lock, nil
 			}
 			err = r.err
@@ -116,13 +120,15 @@ func (l *Locker) acquire(ctx context.Context, r *request) (*Lock, error) {
 			err = m.closedError()
 		}
 		r.withdraw()
+		r.countWait(&m.session.LockWaits.GivenUp)
 	}
 	return nil, fmt.Errorf("acquire %q: %w", r.name, err)
 }
 
 // Do acquires the lock name, calls f, and releases the lock, even if f panics. The context of f is canceled with ctx
 // or with the lock's context. Do returns the error of [Locker.Acquire] or of f. If the lock was lost before f returned,
-// the error also wraps [ErrLost], because another holder may have run at the same time.
+// the error also wraps [ErrLost], because another holder may have run at the same time. If f returns the error of its context
+// after a [Revoke], the error also wraps [ErrRevoked].
 //
 // The lock is kept until f has returned, so f may finish what it has begun under [fabric.Held], which ends if the lock
 // is lost. The node's Drain gives f time to finish. Leave cancels the context of f and waits for f. f itself may call
@@ -154,6 +160,9 @@ func (l *Locker) Do(ctx context.Context, name string, f func(context.Context, *L
 	err = work.Run(ctx, held.ctx, func(ctx context.Context) error { return f(ctx, held) })
 	if lost := held.lost(); lost != nil && !errors.Is(err, ErrLost) {
 		return errors.Join(err, fmt.Errorf("hold %q: %w", name, lost))
+	}
+	if cause := context.Cause(held.ctx); errors.Is(cause, ErrRevoked) && errors.Is(err, context.Canceled) {
+		return errors.Join(err, fmt.Errorf("hold %q: %w", name, cause))
 	}
 	return err
 }

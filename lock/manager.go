@@ -38,9 +38,6 @@ type manager struct {
 func managerOf(node *fabric.Node) (*manager, error) {
 	host := inside.Host(node)
 	session := host.Session
-	if !session.Candidate() {
-		return nil, fabric.ErrNotCandidate
-	}
 	shared, err := session.Shared("lock", func() (any, error) {
 		reads := newThrottle()
 		m := &manager{
@@ -62,7 +59,9 @@ func (m *manager) submit(r *request) {
 	m.startOnce.Do(func() {
 		m.session.OnLeaveCall(m.runLeaveFuncs)
 		m.session.Go(m.sweepLoop)
+		m.session.LockWaits.Used.Store(true)
 	})
+	r.made = time.Now()
 	r.answered, r.finished, r.endWork = make(chan struct{}), make(chan struct{}), m.session.Enter()
 	m.withWorker(lockrecord.Key(r.name), func(w *worker) {
 		m.lastID++

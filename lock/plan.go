@@ -60,12 +60,17 @@ func (w *worker) plan(self lockrecord.Owner, b batch) (next lockrecord.Record, t
 	if len(next.Entries) == 0 {
 		next.Name = ""
 	}
+	if waiters := next.Entries[len(next.Holders()):]; len(waiters) == 0 {
+		next.Queued = 0
+	} else if next.Queued == 0 {
+		next.Queued = waiters[0].Since
+	}
 	return next, taken
 }
 
 // entryOf returns the entry with which a request joins the queue.
 func (w *worker) entryOf(self lockrecord.Owner, r *request) lockrecord.Entry {
-	e := lockrecord.Entry{Owner: self, ID: r.id, Limit: r.cfg.Limit}
+	e := lockrecord.Entry{Owner: self, ID: r.id, Limit: r.cfg.Limit, Since: max(r.made.Unix(), 0)}
 	// A record that does not exist yet has no first revision to count from. The request is older than that record, so
 	// its Arrival is 0. Any higher number would let all later requests overtake it.
 	if first := w.record.First; first != 0 {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/lockrecord"
+	"github.com/natsfabric/natsfabric/internal/registry"
 )
 
 // backlogWakeDelay is how long a worker may ignore a request that joins a backlog. On a busy lock, the next release
@@ -23,6 +24,7 @@ type request struct {
 
 	worker  *worker
 	id      uint64
+	made    time.Time
 	endWork func() // lets the node's Leave proceed
 
 	// manager.mu guards these fields.
@@ -52,6 +54,13 @@ func (r *request) fail(err error) {
 	if r.waiting() {
 		r.err = err
 		close(r.answered)
+	}
+}
+
+// countWait adds the time since the request was made to total, unless the request never waits.
+func (r *request) countWait(total *registry.WaitTotal) {
+	if !r.try {
+		total.Add(time.Since(r.made))
 	}
 }
 
@@ -109,7 +118,7 @@ type batch struct {
 	lastID      uint64
 	mustRead    bool
 	delayUntil  time.Time
-	askers      int // the number of elements of worker.askers that this step may answer
+	questions   []question
 }
 
 // collect starts a step. It admits requests from the backlog until the node has one more than may hold the lock. So the
@@ -143,7 +152,7 @@ func (w *worker) collect() (b batch) {
 	}
 	b.backlog, b.lastID, b.mustRead, b.delayUntil = w.backlog.Len(), w.lastID, w.mustRead, w.delayUntil
 	b.newArrivals = b.backlog > 0 && !w.backlog.Back().Value.(*request).arrived
-	b.askers = len(w.askers)
+	b.questions = slices.Clone(w.questions)
 	w.mustRead = false
 	if w.wakeTimer != nil {
 		w.wakeTimer.Stop()

@@ -20,6 +20,9 @@ const (
 	// signalConfirm asks the receiver to remove its entries that have no request, and then to reply signalConfirmed.
 	signalConfirm   = "confirm"
 	signalConfirmed = "confirmed"
+	// signalRevoke asks the receiver to read the lock's revocation. It replies signalRevoked if that names one of its holders.
+	signalRevoke  = "revoke"
+	signalRevoked = "revoked"
 )
 
 // maxWriteDelay limits the delay that a signal can request.
@@ -47,9 +50,9 @@ func (m *manager) onSignal(from string, payload []byte) {
 	switch argument {
 	case "":
 		m.refresh(key)
-	case signalConfirm:
-		m.onConfirmRequest(from, key)
-	case signalConfirmed:
+	case signalConfirm, signalRevoke:
+		m.onQuestion(key, question{from, argument})
+	case signalConfirmed, signalRevoked:
 		m.onReply(from, string(payload))
 	default:
 		m.onDelayRequest(key, argument)
@@ -65,6 +68,52 @@ func (m *manager) onDelayRequest(key, argument string) {
 			w.delayUntil = until
 		}
 	}
+}
+
+// A question is a signal that the worker answers after a step that began with a read.
+type question struct{ from, word string }
+
+// ask sends a question to a node, which may be this one.
+func (m *manager) ask(pid, key, word string) {
+	if pid == m.session.PID() {
+		m.onQuestion(key, question{pid, word})
+	}
+	m.signal(pid, key+" "+word)
+}
+
+func (m *manager) onQuestion(key string, q question) {
+	if !m.session.Candidate() { // it has no entries, and no worker could make a step
+		return
+	}
+	m.withWorker(key, func(w *worker) {
+		if !slices.Contains(w.questions, q) {
+			w.questions = append(w.questions, q)
+		}
+		w.mustRead = true
+		w.wakeup.Set()
+	})
+}
+
+// answerQuestions replies to the questions of b, whose step has succeeded.
+func (w *worker) answerQuestions(ctx context.Context, self lockrecord.Owner, b batch) {
+	w.mu.Lock()
+	w.questions = w.questions[len(b.questions):]
+	w.mu.Unlock()
+	for _, q := range b.questions {
+		switch {
+		case q.word == signalConfirm:
+			w.reply(q.from, w.key+" "+signalConfirmed)
+		case w.applyRevocation(ctx, self, b.active):
+			w.reply(q.from, w.key+" "+signalRevoked)
+		}
+	}
+}
+
+func (m *manager) reply(pid, payload string) {
+	if pid == m.session.PID() {
+		m.onReply(pid, payload)
+	}
+	m.signal(pid, payload)
 }
 
 // A replyWait is a call that waits for one signal from each of several nodes.

@@ -65,28 +65,8 @@ func (m *manager) requestConfirmation(ctx context.Context, key string, entries [
 	waitCtx, cancel := context.WithTimeout(ctx, confirmTimeout+confirmRoundTrips*m.session.Trip())
 	defer cancel()
 	m.awaitReplies(waitCtx, pids, key+" "+signalConfirmed, func(pid string) {
-		m.signal(pid, key+" "+signalConfirm)
+		m.ask(pid, key, signalConfirm)
 		m.notify(pid, key) // a node below level 5 acts only on this signal, and does not reply
 	})
 	return ctx.Err() == nil
-}
-
-// onConfirmRequest has the worker of key make a step that begins with a read, and then reply to the node from.
-func (m *manager) onConfirmRequest(from, key string) {
-	m.withWorker(key, func(w *worker) {
-		w.askers = append(w.askers, from)
-		w.mustRead = true
-		w.wakeup.Set()
-	})
-}
-
-// confirmEntries replies to the first n nodes that have asked.
-func (w *worker) confirmEntries(n int) {
-	w.mu.Lock()
-	askers := w.askers[:n]
-	w.askers = w.askers[n:]
-	w.mu.Unlock()
-	for _, pid := range askers {
-		w.signal(pid, w.key+" "+signalConfirmed)
-	}
 }

@@ -52,8 +52,8 @@ type worker struct {
 	backlog    list.List  // of *request: the calls of Acquire that are not admitted yet, oldest first
 	wakeTimer  *time.Timer
 	mustRead   bool
-	delayUntil time.Time // until when other nodes have asked this one not to write
-	askers     []string  // the PIDs that wait for a confirmation of this node's entries
+	delayUntil time.Time  // until when other nodes have asked this one not to write
+	questions  []question // of other nodes, oldest first
 	// monitored has the incarnations for which a goroutine checks the lease, and whether each is still in the way.
 	monitored map[lockrecord.Owner]bool
 
@@ -191,7 +191,7 @@ func (w *worker) step(ctx context.Context, hold *lease.Hold, read bool) error {
 	defer w.watchBlockers(self, b)
 	err := w.reconcile(ctx, hold, self, &b, read || b.mustRead)
 	if err == nil {
-		w.confirmEntries(b.askers)
+		w.answerQuestions(ctx, self, b)
 	}
 	foreign := errors.Is(err, kv.ErrForeign)
 	if !foreign && !errors.Is(err, kv.ErrPermission) && !errors.Is(err, kv.ErrNoRoom) {

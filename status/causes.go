@@ -166,8 +166,8 @@ func (p Problem) Objects() []string {
 	return append([]string{p.object()}, p.others...)
 }
 
-// object prefers the election or group to the member, because a problem can move from member to member.
-func (p Problem) object() string { return cmp.Or(p.Election, p.Group, string(p.PID)) }
+// object prefers the election, group or lock to the member, because a problem can move from member to member.
+func (p Problem) object() string { return cmp.Or(p.Election, p.Group, p.Lock, string(p.PID)) }
 
 // bySeverity sorts critical problems before warnings.
 func bySeverity(a, b Problem) int { return strings.Compare(string(a.Severity), string(b.Severity)) }
@@ -178,7 +178,7 @@ func mergeSimilar(problems []Problem) []Problem {
 	about, objects := map[string][]string{}, map[string][]string{}
 	for _, p := range problems {
 		objects[p.template] = append(objects[p.template], p.object())
-		about[p.template] = append(about[p.template], cmp.Or(string(p.PID), p.Election, p.Group))
+		about[p.template] = append(about[p.template], cmp.Or(p.Lock, string(p.PID), p.Election, p.Group))
 	}
 	told := map[string]bool{}
 	problems = slices.DeleteFunc(problems, func(p Problem) bool {

@@ -42,6 +42,9 @@ type Config struct {
 	// only failed members that are still connected get a request.
 	Ask time.Duration
 
+	// If AllLocks is set, a snapshot lists every lock with all its holders and waiters. That takes one read for each lock.
+	AllLocks bool
+
 	// If Follow is set, [History] continues with new events after it has reached the present.
 	Follow bool
 }

@@ -272,11 +272,12 @@ type Problem struct {
 	// Follows is set if the problem is a consequence. Its cause is the nearest earlier problem without
 	// Follows.
 	Follows bool `json:"follows,omitempty"`
-	// PID, Election and Group name what the problem is about. Those that do not apply are empty.
+	// PID, Election, Group and Lock name what the problem is about. Those that do not apply are empty.
 	PID      fabric.PID `json:"pid,omitempty"`
 	Election string     `json:"election,omitempty"`
 	Group    string     `json:"group,omitempty"`
-	// Also names further members, elections or groups with the same problem, if there are too many to list
+	Lock     string     `json:"lock,omitempty"` // any text; do not trust it as markup
+	// Also names further members, elections, groups or locks with the same problem, if there are too many to list
 	// separately.
 	Also []string `json:"also,omitempty"`
 

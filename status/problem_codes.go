@@ -38,6 +38,9 @@ const (
 	CodeGroupMemberIdle  Code = "group_member_idle"  // a member holds indices, but runs no worker
 )
 
+// CodeLockBlocked means that a lock has kept others waiting for more than 15 minutes without a change of holder.
+const CodeLockBlocked Code = "lock_blocked"
+
 // Codes of problems with the groups of package consume.
 const (
 	CodeConsumerFailing          Code = "consumer_failing"           // a member cannot read the stream, or cannot store its results

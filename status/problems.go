@@ -43,6 +43,7 @@ func (f *Fabric) findProblems() {
 	f.checkFailures()
 	f.checkJobs()
 	f.checkPreemptionLoops()
+	f.checkLocks()
 	f.checkStreams()
 	for _, m := range f.Mail {
 		f.checkMailbox(m)

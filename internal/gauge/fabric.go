@@ -17,7 +17,7 @@ var (
 	Readable       = &Family{Name: "status_readable", Help: "1 if this process could read the state of the whole fabric, else 0."}
 	Problems       = &Family{Name: "problems", Help: "Problems that fabric-node status shows, counting only root causes.", Labels: []string{"severity"}}
 	ProblemCodes   = &Family{Name: "problems_by_code", Help: "Problems that fabric-node status shows, including consequences. A code has a sample only while it occurs.", Labels: []string{"code"}}
-	ProblemObjects = &Family{Name: "problems_by_object", Help: "1 for each problem that fabric-node status shows, including consequences, for up to 100 objects per code. The object is the election, job, group or member, and is empty for the whole fabric.", Labels: []string{"code", "severity", "object"}}
+	ProblemObjects = &Family{Name: "problems_by_object", Help: "1 for each problem that fabric-node status shows, including consequences, for up to 100 objects per code. The object is the election, job, group, lock or member, and is empty for the whole fabric.", Labels: []string{"code", "severity", "object"}}
 	Stalled        = &Family{Name: "stalled", Help: "1 while NATS does not accept writes, so that no member can renew its lease."}
 	Led            = &Family{Name: "election_led", Help: "1 if the election has a leader, 0 if its leader failed and no candidate has taken over. Absent for jobs and after a resignation.", Labels: []string{"election"}}
 	PreemptionLoop = &Family{Name: "election_preemption_loop", Help: "1 while a preferred candidate keeps taking over and failing. Absent otherwise.", Labels: []string{"election"}}
@@ -36,9 +36,10 @@ var (
 	JobScheduleConflict = &Family{Name: "job_schedule_conflict", Help: "1 while the job's hosts disagree on its schedule or time zone.", Labels: []string{"job_name"}}
 
 	// Locks have no label, because a program may use an unbounded number of names.
-	Locks       = &Family{Name: "locks", Help: "Locks that have a holder or a waiter. Beyond 1000, this includes locks that were released within the last second."}
-	LockHolders = &Family{Name: "lock_holders", Help: "Holders of locks, counted in up to 1000 locks."}
-	LockWaiters = &Family{Name: "lock_waiters", Help: "Callers that wait for a lock, counted in up to 1000 locks."}
+	Locks           = &Family{Name: "locks", Help: "Locks that have a holder or a waiter. Beyond 1000, this includes locks that were released within the last second."}
+	LockHolders     = &Family{Name: "lock_holders", Help: "Holders of locks, counted in up to 1000 locks."}
+	LockWaiters     = &Family{Name: "lock_waiters", Help: "Callers that wait for a lock, counted in up to 1000 locks."}
+	LockLongestWait = &Family{Name: "lock_longest_wait", Unit: "seconds", Help: "How long the oldest request for a lock has waited, among up to 1000 locks, or 0 if none waits."}
 
 	SeatsTaken   = &Family{Name: "seats_taken", Help: "Slots of lead --at-most that are in use.", Labels: []string{"limit"}}
 	SeatsWaiting = &Family{Name: "seats_waiting", Help: "Processes waiting for a slot of lead --at-most.", Labels: []string{"limit"}}
@@ -63,7 +64,7 @@ var (
 	FabricWide = []*Family{
 		Readable, Problems, ProblemCodes, ProblemObjects, Stalled, Led, PreemptionLoop, Unheld, Reserved,
 		JobSuccess, JobDuration, JobFailed, JobOverdue, JobSlow, JobHosts, JobScheduleConflict,
-		Locks, LockHolders, LockWaiters,
+		Locks, LockHolders, LockWaiters, LockLongestWait,
 		SeatsTaken, SeatsWaiting, Behind, Oldest, StuckKeys, Skipped, StreamMembers, Failing, LastSkip, StreamLost, LastLoss,
 		PossiblyLost, InvalidPartition,
 	}
@@ -148,6 +149,7 @@ func SamplesOf(f *status.Fabric) (all []Sample) {
 		add(Locks, float64(f.Locks.Names+f.Locks.Uncounted))
 		add(LockHolders, float64(f.Locks.Held))
 		add(LockWaiters, float64(f.Locks.Waiting))
+		add(LockLongestWait, max(f.Time.Sub(cmp.Or(f.Locks.LongestWaitSince, f.Time)).Truncate(time.Second).Seconds(), 0))
 	}
 	if wasRead(f, "mail") {
 		add(MailWaiting, float64(waiting))

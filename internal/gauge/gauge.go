@@ -48,6 +48,8 @@ var (
 	Leader         = &Family{Name: "leader", Help: "1 if this process leads the election, 0 if it is a candidate.", Labels: []string{"election"}}
 	GroupIndices   = &Family{Name: "group_indices", Help: "Indices or partitions in the balance group.", Labels: []string{"group"}}
 	HeldIndices    = &Family{Name: "held_indices", Help: "Indices or partitions that this process holds.", Labels: []string{"group"}}
+	LockWaits      = &Family{Name: "lock_waits", Help: "Calls of Acquire and Do whose wait has ended, with the result acquired or given_up. Absent until the process requests a lock.", Labels: []string{"result"}, Counter: true}
+	LockWaitTime   = &Family{Name: "lock_wait", Unit: "seconds", Help: "The total time that those calls have waited. Divide its rate by that of natsfabric_lock_waits_total for the mean.", Labels: []string{"result"}, Counter: true}
 	Sent           = &Family{Name: "messages_sent", Help: "Messages that this process has sent.", Counter: true}
 	Received       = &Family{Name: "messages_received", Help: "Messages that have arrived in the inbox.", Counter: true}
 	MessagesLost   = &Family{Name: "messages_lost", Help: "Messages that were not handled. The reasons are the fields of the same name in fabric.Stats.", Labels: []string{"reason"}, Counter: true}
@@ -57,8 +59,8 @@ var (
 
 // Process lists the metrics of one process, in the order in which Read returns them.
 var Process = []*Family{
-	Connected, Lease, Remaining, LeasesLost, RenewalFailing, Members, MemberChanges, Leader, GroupIndices, HeldIndices, Sent, Received, MessagesLost,
-	Inbox, InboxLimit,
+	Connected, Lease, Remaining, LeasesLost, RenewalFailing, Members, MemberChanges, Leader, GroupIndices, HeldIndices, LockWaits, LockWaitTime,
+	Sent, Received, MessagesLost, Inbox, InboxLimit,
 }
 
 // troubleCodes names the reasons why renewals fail. Package status uses the same codes if all members are affected.
@@ -127,6 +129,14 @@ func (s *Source) Read() (all []Sample) {
 	for _, d := range host.Session.Duties() {
 		add(GroupIndices, float64(d.Total), d.Group)
 		add(HeldIndices, float64(d.Held), d.Group)
+	}
+	if waits := &host.Session.LockWaits; waits.Used.Load() {
+		acquired, acquiredSeconds := waits.Acquired.Load()
+		givenUp, givenUpSeconds := waits.GivenUp.Load()
+		add(LockWaits, acquired, "acquired")
+		add(LockWaits, givenUp, "given_up")
+		add(LockWaitTime, acquiredSeconds, "acquired")
+		add(LockWaitTime, givenUpSeconds, "given_up")
 	}
 	add(Sent, float64(stats.Sent))
 	add(Received, float64(stats.Received))

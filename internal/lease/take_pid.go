@@ -119,7 +119,7 @@ func (s *Session) leaseOf(e kv.Entry) time.Duration {
 func (s *Session) awaitPreviousHolder(ctx context.Context, claim kv.Entry, r PIDRecord) error {
 	absent := s.cfg.Absent != nil && s.cfg.Absent()
 	s.cfg.Absent = nil // its result applies only to the first process that is found under the PID
-	held := &HeldError{PID: r.PID, Host: r.Host, Since: r.Since, Process: r.osPID()}
+	held := &HeldError{PID: r.PID, Host: r.Host, Since: r.Since, Process: r.OSPID()}
 	if s.cfg.SharedPID && !absent {
 		return held
 	}

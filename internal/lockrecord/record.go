@@ -42,6 +42,8 @@ type Record struct {
 	Name string `json:"name,omitempty"` // only for display
 	// First is the revision at which the key was created. It is not stored in that revision itself.
 	First uint64 `json:"first,omitempty"`
+	// Queued is since when the lock has had waiters without interruption, in Unix seconds. It is only for display.
+	Queued int64 `json:"queued,omitempty"`
 	// Entries has the holders, and then the waiters in the order of their arrival.
 	Entries []Entry `json:"entries,omitempty"`
 }
@@ -62,7 +64,7 @@ type Entry struct {
 	// keeps its place if it is written late, after a conflict or after waiting in its own node.
 	Arrival uint64
 	Backlog int   // further requests of the owner that wait in its own memory; only for display
-	Since   int64 // when the slot was assigned, in Unix seconds on the writer's clock; only for display
+	Since   int64 // when the slot was assigned or the waiter's request was made, in Unix seconds on the writer's clock; only for display
 }
 
 // MarshalText writes the fields of e, separated by spaces. That takes half the space of a JSON object, so a record

@@ -28,6 +28,29 @@ func TestGoldenRecords(t *testing.T) {
 	}
 }
 
+func TestGoldenRecordsOfLevel5(t *testing.T) {
+	g := natstest.OpenGolden(t, "level5/lock.txt")
+	queued := Record{Key: sample.Key, First: 1000, Queued: 1797849060, Entries: []Entry{
+		sample.Entries[0], {Owner: Owner{"web.2", 950}, ID: 3, Limit: 1, Arrival: 4, Since: 1797849070},
+	}}
+	if got, err := Parse(kv.Entry{Key: sample.Key, Rev: 1010, Value: g.JSON("queued", queued.Encode())}); err != nil || !reflect.DeepEqual(got, queued) {
+		t.Errorf("the record is parsed as %+v, %v, want %+v", got, err, queued)
+	}
+	revocation := Revocation{Key: RevocationKey(sample.Key), PID: "ops", Holders: sample.Holders()}
+	if got := ParseRevocation(kv.Entry{Key: revocation.Key, Value: g.JSON("revocation", revocation.Encode())}); !reflect.DeepEqual(got, revocation) {
+		t.Errorf("the revocation is parsed as %+v, want %+v", got, revocation)
+	}
+}
+
+// A build below level 5 stores no times for waiters, and drops Queued.
+func TestWaitersOfOlderBuildsCountFromTheLastWrite(t *testing.T) {
+	stored := time.Unix(1797849500, 0).UTC()
+	info := sample.describe(stored, map[Owner]Process{{"web-1", 900}: {}, {"web.2", 950}: {}}, Revocation{})
+	if info.BlockedSince != stored || info.LongestWaitSince != stored || !info.Waiters[0].Time().IsZero() {
+		t.Errorf("describe = %+v, want a wait since %v", info, stored)
+	}
+}
+
 // Whatever Parse accepts survives a round trip, and AssignSlots then never gives out a slot twice or above a limit.
 func FuzzParse(f *testing.F) {
 	f.Add(sample.Encode())

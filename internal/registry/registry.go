@@ -12,6 +12,8 @@ import (
 
 // A Registry belongs to one node. The zero Registry is empty. It is safe for concurrent use.
 type Registry struct {
+	LockWaits LockWaits
+
 	mu         sync.Mutex // guards the maps and leaveHooks
 	reserved   map[string]bool
 	shared     map[string]any

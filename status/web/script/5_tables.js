@@ -78,9 +78,10 @@ function renderLocks(f) {
   const listed = shortList(locks.busiest, {
     noun: 'locks', limit: maxListedLocks, textsOf: l => [l.name, ...l.holders.map(h => h.pid), ...l.next], priority: l => troubled.has(l.name),
   })
+  const holder = h => [memberLabel(h.pid), h.revoked ? el('span', 'soft', 'revoked') : '']
   const row = l => keyed(el('tr', '',
     td('lock', withProps(isolated(l.name), { title: escapeControls(l.name) })),
-    td('', el('span', 'seats', ...l.holders.map(h => memberLabel(h.pid)), l.limit > 1 ? el('span', 'soft', `${l.held} of ${l.limit}`) : '')),
+    td('', el('span', 'seats', ...l.holders.flatMap(holder), l.limit > 1 ? el('span', 'soft', `${l.held} of ${l.limit}`) : '')),
     td('wide tight', formatAge(l.holders[0]?.since)),
     td('num', formatNumber(l.waiting)),
     td('wide', l.next.length ? memberLabel(l.next[0]) : '')), l.name)

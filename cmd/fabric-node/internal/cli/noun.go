@@ -27,12 +27,9 @@ func NewNoun(name, short, long string, verbs ...*cobra.Command) *cobra.Command {
 	}
 	var examples []string
 	for _, verb := range verbs {
-		if alias, ok := verbAliases[verb.Name()]; ok {
-			verb.Aliases = append(verb.Aliases, alias)
-		}
 		first, _, _ := strings.Cut(verb.Example, "\n")
 		examples = append(examples, first)
-		noun.AddCommand(verb)
+		addVerb(noun, verb)
 	}
 	noun.Example = strings.Join(examples, "\n")
 	noun.RunE = func(cmd *cobra.Command, args []string) error {
@@ -42,6 +39,14 @@ func NewNoun(name, short, long string, verbs ...*cobra.Command) *cobra.Command {
 		return cmd.Help()
 	}
 	return noun
+}
+
+// addVerb adds a subcommand, with its short form.
+func addVerb(noun, verb *cobra.Command) {
+	if alias, ok := verbAliases[verb.Name()]; ok {
+		verb.Aliases = append(verb.Aliases, alias)
+	}
+	noun.AddCommand(verb)
 }
 
 // RunList runs the verb list of a noun. Set it as the RunE of a noun that lists when it is called without a verb.

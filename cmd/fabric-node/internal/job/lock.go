@@ -25,7 +25,8 @@ func NewLock(a *cli.App) *cobra.Command {
 		Long: `Wait for the lock NAME, run COMMAND without a shell, and release the lock when all of
 its processes have exited. Waiters are served first come, first served. NAME is any text of
 up to 512 bytes, and leaves nothing behind when the lock is free. Locks are separate from
-elections, so lock and lead do not exclude each other.
+elections, so lock and lead do not exclude each other. With -- COMMAND, NAME may also be list,
+show or revoke.
 
 If the lock is lost, COMMAND and its child processes get SIGTERM, and then SIGKILL, before
 anyone else can get it. A holder that crashes keeps the lock for its --ttl. A fabric-node
@@ -33,13 +34,14 @@ that is paused cannot stop COMMAND, so have the systems that COMMAND writes to c
 $FABRIC_LOCK_TOKEN, which rises with each holder of a slot. $FABRIC_LOCK_SLOT is a number
 from 1 to --limit.
 
-The exit code is that of COMMAND, or 5 if --wait has passed, 75 if the lock was lost, 125 if
+The exit code is that of COMMAND, or 5 if --wait has passed, 75 if the lock was lost or revoked, 125 if
 fabric-node failed, 128+n after signal n, and 2 to 4 before COMMAND was started.
 
 Guide: docs/locks.md`,
 		Example: `  fabric-node lock -k shop migrate -- ./migrate.sh
   fabric-node lock -k shop order/4711 --wait 0s -- ./ship 4711   # only if it is free
-  fabric-node lock -k shop uploads --limit 3 -- ./upload.sh`,
+  fabric-node lock -k shop uploads --limit 3 -- ./upload.sh
+  fabric-node lock list -k shop`,
 		Args: leadArgs,
 
 		DisableFlagsInUseLine: true,
@@ -64,6 +66,7 @@ Guide: docs/locks.md`,
 	fs.BoolVar(&f.stdin, "stdin", false, stdinHelp)
 	cli.GroupFlags(fs, "Lock flags", "limit", "wait")
 	cli.GroupFlags(fs, "Flags for COMMAND", "grace", "on-loss", "stdin")
+	cli.AddVerbs(cmd, newLockList(a), newLockShow(a), newLockRevoke(a))
 	return cmd
 }
 
@@ -88,7 +91,7 @@ func (s *supervisor) runLocked(ctx context.Context) error {
 	defer release()
 	err = s.supervise(ctx, held, release,
 		"FABRIC_LOCK_NAME="+s.name, fmt.Sprintf("FABRIC_LOCK_TOKEN=%d", held.Token()), fmt.Sprintf("FABRIC_LOCK_SLOT=%d", held.Slot()))
-	if errors.Is(err, lock.ErrLost) {
+	if errors.Is(err, lock.ErrLost) || errors.Is(err, lock.ErrRevoked) {
 		return &exit.Error{Code: exit.Lost, Err: context.Cause(held.Context())}
 	}
 	return unwrapStartError(err)
@@ -133,5 +136,5 @@ func (s *supervisor) lockTimeoutError(ctx context.Context) error {
 		}
 		err = fmt.Errorf("%w: held by %s", err, strings.Join(holders, ", "))
 	}
-	return &exit.Error{Code: exit.Timeout, Err: err, Hint: "use a longer --wait, or see all locks: " + s.app.Command("status")}
+	return &exit.Error{Code: exit.Timeout, Err: err, Hint: "use a longer --wait, or see who holds and who waits: " + s.app.Command("lock show %s", s.name)}
 }

@@ -22,6 +22,9 @@ func locksTable(f *status.Fabric, all bool) *screen.Table {
 		age, next := "", ""
 		for _, h := range l.Holders {
 			holders = append(holders, string(h.PID))
+			if h.Revoked {
+				holders = append(holders, "(revoked)")
+			}
 		}
 		if len(l.Holders) > 0 {
 			age = screen.Age(f.Time.Sub(l.Holders[0].Since))

@@ -17,6 +17,7 @@ import (
 // watchStatus prints the status on every change until ctx is canceled.
 func watchStatus(ctx context.Context, a *cli.App, all bool) error {
 	return a.WithStatusConfig(ctx, true, func(cfg status.Config) error {
+		cfg.AllLocks = all
 		enc := cli.NewEncoder(a.Stdout)
 		var last *status.Fabric
 		for f, err := range status.Watch(ctx, cfg) {
