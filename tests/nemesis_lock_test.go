@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"syscall"
@@ -21,16 +22,25 @@ import (
 
 var _ = addNemesisWorkload((*nemesisProcess).runLocks)
 
-// nemesisLocks has the limit of each lock that the members contend for.
-var nemesisLocks = map[string]int{"mutex": 1, "semaphore": 2}
+// nemesisLocks has the locks that the members contend for, with how many goroutines of each member wait without a timeout
+// and with a short one. Three are enough for a local backlog. All locks have more contenders than slots. Members of release
+// 0.4.0 run their own copy of this file, in which they contend for the locks that are marked as shared.
+var nemesisLocks = map[string]struct {
+	limit, patient, impatient int
+	shared                    bool
+}{
+	"mutex":     {limit: 1, patient: 3, impatient: 1, shared: true},
+	"semaphore": {limit: 2, patient: 3, impatient: 1, shared: true},
+	"impatient": {limit: 4, impatient: 2},
+}
 
 const (
-	// lockContenders is how many goroutines of a member contend for each lock. It is enough for a local backlog.
-	lockContenders = 3
+	// An impatient contender waits for between one and five times shortLockTimeout.
+	shortLockTimeout = 50 * time.Millisecond
 	// maxLockWait is how long a request may wait while no fault is active.
 	maxLockWait = 30 * time.Second
 	// lockWatchGoroutines is how many more goroutines a member may have while it watches the holders of locks.
-	lockWatchGoroutines = 20
+	lockWatchGoroutines = 40
 )
 
 // runLocks contends for the locks. In its records, Key is the lock, N the slot, and Call the goroutine. A record
@@ -38,12 +48,12 @@ const (
 func (m *nemesisProcess) runLocks(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	for name, limit := range nemesisLocks {
-		locker := must(lock.New(m.node, lock.Config{Limit: limit}))
-		for i := range uint64(lockContenders) {
+	for name, l := range nemesisLocks {
+		locker := must(lock.New(m.node, lock.Config{Limit: l.limit}))
+		for i := range l.patient + l.impatient {
 			wg.Go(func() {
 				for ctx.Err() == nil {
-					if m.holdLock(ctx, locker, name, i) != nil {
+					if m.holdLock(ctx, locker, name, uint64(i), i >= l.patient) != nil {
 						pause.For(ctx, 50*time.Millisecond)
 					}
 				}
@@ -52,7 +62,12 @@ func (m *nemesisProcess) runLocks(ctx context.Context) {
 	}
 }
 
-func (m *nemesisProcess) holdLock(ctx context.Context, locker *lock.Locker, name string, contender uint64) error {
+func (m *nemesisProcess) holdLock(ctx context.Context, locker *lock.Locker, name string, contender uint64, impatient bool) error {
+	if impatient {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, shortLockTimeout+rand.N(4*shortLockTimeout))
+		defer cancel()
+	}
 	began := sharedClock()
 	return locker.Do(ctx, name, func(ctx context.Context, held *lock.Lock) error {
 		r := nemesisRecord{Kind: "locked", At: began, Done: sharedClock(), Key: name, N: uint64(held.Slot()), Token: held.Token(), Call: contender}
@@ -69,9 +84,20 @@ func (m *nemesisProcess) holdLock(ctx context.Context, locker *lock.Locker, name
 	})
 }
 
-// awaitLocks waits until every contender of every member has had its lock again, and so fails if one starves.
+// awaitLocks waits until every slot of every lock has been used again, and every patient contender has had its lock again.
+// So it fails if a crashed holder keeps a slot, or if a contender starves. While some members run the previous release, it
+// checks only the locks that they share, because the others may have fewer contenders than slots.
 func (nm *nemesis) awaitLocks() {
 	nm.t.Helper()
+	var upgraded []string
+	for _, m := range nm.members {
+		if !m.old {
+			upgraded = append(upgraded, m.process())
+		}
+	}
+	if len(upgraded) == 0 {
+		return // the previous release is known to lose slots
+	}
 	since := sharedClock()
 	failedBefore := nm.t.Failed()
 	defer func() {
@@ -82,22 +108,42 @@ func (nm *nemesis) awaitLocks() {
 	until(nm.t, func() error {
 		nm.log.mu.Lock()
 		defer nm.log.mu.Unlock()
-		served := map[string]map[string]bool{}
-		for i, r := range nm.log.records {
-			if process := nm.log.writers[i]; r.Kind == "locked" && r.Done > since {
-				if served[process] == nil {
-					served[process] = map[string]bool{}
-				}
-				served[process][fmt.Sprint(r.Key, r.Call)] = true
-			}
-		}
-		for _, m := range nm.members {
-			if got := served[m.process()]; !m.old && len(got) < len(nemesisLocks)*lockContenders {
-				return fmt.Errorf("of the contenders of %s, only %v have had their lock", m.process(), got)
-			}
-		}
-		return nil
+		return checkLocksUsedSince(nm.log.records, nm.log.writers, since, upgraded, len(upgraded) < len(nm.members))
 	})
+}
+
+// checkLocksUsedSince checks that the records after the time since show every slot, and every patient contender of processes.
+// writers has the process of each record.
+func checkLocksUsedSince(records []nemesisRecord, writers []string, since int64, processes []string, onlyShared bool) error {
+	type use struct {
+		process, lock string // process is empty for a slot
+		number        uint64 // of the slot or the contender
+	}
+	used := map[use]bool{}
+	for i, r := range records {
+		if r.Kind == "locked" && r.Done > since {
+			used[use{"", r.Key, r.N}], used[use{writers[i], r.Key, r.Call}] = true, true
+		}
+	}
+	var wrong []error
+	for name, l := range nemesisLocks {
+		if onlyShared && !l.shared {
+			continue
+		}
+		for slot := uint64(1); slot <= uint64(l.limit); slot++ {
+			if !used[use{"", name, slot}] {
+				wrong = append(wrong, fmt.Errorf("slot %d of %s has not been used again", slot, name))
+			}
+		}
+		for _, process := range processes {
+			for contender := range uint64(l.patient) {
+				if !used[use{process, name, contender}] {
+					wrong = append(wrong, fmt.Errorf("contender %d of %s has not had %s again", contender, process, name))
+				}
+			}
+		}
+	}
+	return errors.Join(wrong...)
 }
 
 // logLocks logs what is needed to find out why a contender starves: the locks' records, when each process last had
@@ -138,7 +184,7 @@ func checkLocks(records []nemesisRecord, windows []faultWindow) error {
 			continue
 		}
 		grants[slot{r.Key, r.N}] = append(grants[slot{r.Key, r.N}], tokenGrant{r.Token, r.Done})
-		if r.N < 1 || r.N > uint64(nemesisLocks[r.Key]) {
+		if r.N < 1 || r.N > uint64(nemesisLocks[r.Key].limit) {
 			wrong = append(wrong, fmt.Errorf("%s got slot %d of %s", r.PID, r.N, r.Key))
 		}
 		calmSince := r.At
@@ -191,6 +237,29 @@ func TestNemesisLockChecker(t *testing.T) {
 	} {
 		if err := checkLocks(slices.Concat(tt.first, tt.second), tt.windows); (err == nil) != tt.ok {
 			t.Errorf("%s: checkLocks = %v, want success: %t", name, err, tt.ok)
+		}
+	}
+}
+
+func TestNemesisLockCheckerNeedsEverySlotAndContender(t *testing.T) {
+	var all []nemesisRecord
+	for name, l := range nemesisLocks {
+		for slot := range uint64(l.limit) {
+			all = append(all, nemesisRecord{Kind: "locked", Key: name, N: slot + 1, Call: 99, Done: 2})
+		}
+		for contender := range uint64(l.patient) {
+			all = append(all, nemesisRecord{Kind: "locked", Key: name, Call: contender, Done: 2})
+		}
+	}
+	check := func(records []nemesisRecord) error {
+		return checkLocksUsedSince(records, slices.Repeat([]string{"a#1"}, len(records)), 1, []string{"a#1"}, false)
+	}
+	natstest.Check(t, check(all))
+	for i, r := range all {
+		records := slices.Clone(all)
+		records[i].Done = 1
+		if check(records) == nil {
+			t.Errorf("the check passes although %+v is too old", r)
 		}
 	}
 }
