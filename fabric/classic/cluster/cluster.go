@@ -8,11 +8,11 @@
 // If main just returns without Close, the others see the node until its lease has expired, 5 s by default. A program
 // with a node of its own uses [New]. [fabric.Config] and [Config] take the place of SetReconnectInterval,
 // SetHealthyInterval, SetNetworkTimeout and SetDebug. Add takes the Addr of a remote, which is its PID, and only waits
-// until it is there. There is no CloseRemote, because every member of the fabric is a remote.
+// until it is there.
 //
 // # Guarantees
 //
-// Nobody has to add remotes: every member of the fabric is one. A message to a remote arrives once and in
+// Nobody has to add remotes: every member of the fabric is one, except after [Node.CloseRemote]. A message to a remote arrives once and in
 // the order of the calls, as long as both processes live. [DefaultMode] promises this over reconnects and
 // restarts of the NATS server, too. If a remote does not receive, Send waits, for at most Config.Timeout.
 //
@@ -143,10 +143,15 @@ func (n *Node) Addr() Remote { return Remote(n.node.PID()) }
 func (n *Node) String() string { return string(n.node.PID()) }
 
 // Add waits until the remote is known, for at most Config.Timeout. Remotes need not be added. Add is for
-// programs that add a remote and then send to it. Its error wraps [fabric.ErrNoPeer].
+// programs that add a remote and then send to it, and it undoes [Node.CloseRemote]. Its error wraps [fabric.ErrNoPeer].
 func (n *Node) Add(remote string) error {
 	ctx, cancel := context.WithTimeout(n.ctx, n.cfg.Timeout)
 	defer cancel()
+	if n.tracker.isClosed(Remote(remote)) {
+		if err := n.reopen(ctx, Remote(remote)); err != nil {
+			return fmt.Errorf("add %s: %w: %w", remote, fabric.ErrNoPeer, err)
+		}
+	}
 	for {
 		known, joined := n.tracker.lookUp(Remote(remote))
 		if known || Remote(remote) == n.Addr() {
@@ -172,6 +177,9 @@ func (n *Node) Remotes() []Remote {
 // [DefaultMode], nil means that the data is on its way. If the remote goes before the data has arrived, the
 // fabric's node reports and counts that: see its methods Flush and Stats, and OnUndeliverable.
 func (n *Node) Send(to Remote, data []byte) error {
+	if n.tracker.isClosed(to) {
+		return fmt.Errorf("send to %s: %w: the remote was closed; Add opens it again", to, fabric.ErrNoPeer)
+	}
 	mode := n.cfg.Mode
 	if known, _ := n.tracker.lookUp(to); !known && mode != fabric.Durable && to != n.Addr() {
 		mode = fabric.Acked // the remote may have just joined, and its first message can arrive before the view that lists it
@@ -181,8 +189,10 @@ func (n *Node) Send(to Remote, data []byte) error {
 
 // Broadcast sends data to every remote. Config.OnError gets the error.
 func (n *Node) Broadcast(data []byte) {
-	if err := n.send(fabric.Everyone, n.cfg.Mode, data); err != nil {
-		n.reportError(err)
+	for _, to := range n.tracker.broadcastTargets() {
+		if err := n.send(to, n.cfg.Mode, data); err != nil {
+			n.reportError(err)
+		}
 	}
 }
 
@@ -205,8 +215,10 @@ func (n *Node) receive(inbox chan<- *Message) {
 	defer close(inbox)
 	_ = n.node.Handle(n.ctx, 1, func(ctx context.Context, m *fabric.Message) ([]byte, error) {
 		if m.IsRequest() {
-			n.reportError(fmt.Errorf("request %d from %s: %w", m.ID, m.From, errRequest))
-			return nil, &fabric.RemoteError{Code: CodeNoRequests, Message: errRequest.Error()}
+			return nil, n.handleRequest(m)
+		}
+		if n.cfg.Mode != fabric.Durable && n.tracker.isClosed(Remote(m.From)) {
+			return nil, nil
 		}
 		select {
 		case inbox <- &Message{Remote(m.From), m.Data}:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
@@ -14,8 +15,12 @@ import (
 type remoteTracker struct {
 	wake chan struct{} // signals that calls is not empty; one pending signal is enough
 
-	mu    sync.Mutex // guards the fields below
-	known map[Remote]struct{}
+	mu sync.Mutex // guards the fields below
+	// members has the other members of the fabric, and when each process joined. The remotes are those that are not closed.
+	members map[Remote]time.Time
+	// closed has the processes that CloseRemote has been called for, on either side. The time is that in members, and tells
+	// a restarted process from one that has rejoined. It is zero until the process appears in the view.
+	closed map[Remote]time.Time
 	// joined is closed when the next remote joins.
 	joined chan struct{}
 	// calls are the pending callbacks. The list grows while a callback blocks and remotes join and leave.
@@ -27,7 +32,8 @@ type remoteTracker struct {
 
 func (w *remoteTracker) init() {
 	w.wake = make(chan struct{}, 1)
-	w.known = make(map[Remote]struct{})
+	w.members = make(map[Remote]time.Time)
+	w.closed = make(map[Remote]time.Time)
 	w.joined = make(chan struct{})
 }
 
@@ -67,13 +73,13 @@ func (n *Node) RemoteChanged(f func([]Remote)) {
 	w.changed = nil
 	if f != nil {
 		w.changed = &f
-		if len(w.known) > 0 {
+		if len(w.remotes()) > 0 {
 			w.notifyChanged()
 		}
 	}
 }
 
-// trackMembers keeps known up to date. It closes synced when known has all remotes that were here at the start.
+// trackMembers keeps members up to date. It closes synced when members has all remotes that were here at the start.
 func (w *remoteTracker) trackMembers(ctx context.Context, node *fabric.Node, synced chan<- struct{}) {
 	for c, err := range node.Changes(ctx) {
 		r := Remote(c.Member.PID)
@@ -84,31 +90,109 @@ func (w *remoteTracker) trackMembers(ctx context.Context, node *fabric.Node, syn
 			close(synced)
 		case c.Member.PID == node.PID():
 		case c.Kind == fabric.Joined:
-			w.mu.Lock()
-			w.known[r] = struct{}{}
-			close(w.joined)
-			w.joined = make(chan struct{})
-			w.notifyAdded(r)
-			w.notifyChanged()
-			w.mu.Unlock()
+			w.addMember(r, c.Member.Since)
 		case c.Kind == fabric.Left, c.Kind == fabric.Failed:
-			w.mu.Lock()
-			delete(w.known, r)
-			w.notifyRemoved(r)
-			w.notifyChanged()
-			w.mu.Unlock()
+			w.removeMember(r, c.Kind == fabric.Left)
 		}
 	}
+}
+
+func (w *remoteTracker) addMember(r Remote, since time.Time) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.members[r] = since
+	if closedSince, ok := w.closed[r]; ok && (closedSince.IsZero() || closedSince.Equal(since)) {
+		w.closed[r] = since
+		return
+	}
+	delete(w.closed, r)
+	w.announce(r)
+}
+
+// removeMember removes a member. Unless it has left, the same process may rejoin, and then stays closed.
+func (w *remoteTracker) removeMember(r Remote, left bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	wasRemote := w.isRemote(r)
+	delete(w.members, r)
+	if left {
+		delete(w.closed, r)
+	}
+	if wasRemote {
+		w.notifyRemoved(r)
+		w.notifyChanged()
+	}
+}
+
+// closeRemote makes r no remote, although it stays a member. It returns false if r was closed already.
+func (w *remoteTracker) closeRemote(r Remote) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	_, wasClosed := w.closed[r]
+	wasRemote := w.isRemote(r)
+	w.closed[r] = w.members[r]
+	if wasRemote {
+		w.notifyRemoved(r)
+		w.notifyChanged()
+	}
+	return !wasClosed
+}
+
+// reopenRemote undoes closeRemote.
+func (w *remoteTracker) reopenRemote(r Remote) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	_, wasClosed := w.closed[r]
+	delete(w.closed, r)
+	if wasClosed && w.isRemote(r) {
+		w.announce(r)
+	}
+}
+
+// isClosed reports whether r is closed. A closed process that has failed is not, because its PID may already belong to a
+// new process that the view does not show yet.
+func (w *remoteTracker) isClosed(r Remote) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	since, closed := w.closed[r]
+	return closed && since.Equal(w.members[r])
+}
+
+// broadcastTargets returns where a broadcast must go: to everyone, or to each remote if a member is closed.
+func (w *remoteTracker) broadcastTargets() (targets []fabric.PID) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.closed) == 0 {
+		return []fabric.PID{fabric.Everyone}
+	}
+	for _, r := range w.remotes() {
+		targets = append(targets, fabric.PID(r))
+	}
+	return targets
 }
 
 // clearRemotes removes all remotes, because the node has left.
 func (w *remoteTracker) clearRemotes() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	clear(w.known)
+	clear(w.members)
 }
 
-// The callers of the notify methods, queueCallback and remotes hold w.mu.
+// The callers of isRemote, announce, the notify methods, queueCallback and remotes hold w.mu.
+
+func (w *remoteTracker) isRemote(r Remote) bool {
+	_, member := w.members[r]
+	_, closed := w.closed[r]
+	return member && !closed
+}
+
+// announce tells the callbacks and the waiting calls of Add that r has become a remote.
+func (w *remoteTracker) announce(r Remote) {
+	close(w.joined)
+	w.joined = make(chan struct{})
+	w.notifyAdded(r)
+	w.notifyChanged()
+}
 
 func (w *remoteTracker) notifyAdded(r Remote) {
 	if f := w.added; f != nil {
@@ -146,9 +230,11 @@ func (w *remoteTracker) queueCallback(valid func() bool, f func()) {
 }
 
 func (w *remoteTracker) remotes() []Remote {
-	all := make([]Remote, 0, len(w.known))
-	for r := range w.known {
-		all = append(all, r)
+	all := make([]Remote, 0, len(w.members))
+	for r := range w.members {
+		if w.isRemote(r) {
+			all = append(all, r)
+		}
 	}
 	slices.Sort(all)
 	return all
@@ -192,6 +278,5 @@ func inCallback() bool {
 func (w *remoteTracker) lookUp(r Remote) (known bool, joined <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	_, known = w.known[r]
-	return known, w.joined
+	return w.isRemote(r), w.joined
 }
