@@ -24,10 +24,15 @@ func New() *Watch { return &Watch{stopped: make(chan struct{})} }
 func (w *Watch) Stop() { w.once.Do(func() { close(w.stopped) }) }
 
 // Start calls leave on SIGINT or SIGTERM, with limit as its timeout. Afterwards the signal has its usual
-// effect.
+// effect. A signal that the process ignores stays ignored: it would not end the process, which would then run on without
+// its fabric. A shell script makes every program that it starts with "&" ignore SIGINT.
 func (w *Watch) Start(ctx context.Context, limit time.Duration, leave func(context.Context) error) {
 	signals := make(chan os.Signal, 1) // the first is enough
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	for _, s := range []os.Signal{os.Interrupt, syscall.SIGTERM} {
+		if !signal.Ignored(s) {
+			signal.Notify(signals, s)
+		}
+	}
 	go func() { // until Stop
 		defer signal.Stop(signals)
 		select {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"os/signal"
 	"syscall"
 	"testing"
 	"time"
@@ -52,5 +53,22 @@ func TestWatch(t *testing.T) {
 		if st, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || !st.Signaled() || st.Signal() != sig || left != 3 {
 			t.Errorf("after %v %d of 3 have left, and the process ends with %v", sig, left, cmd.ProcessState)
 		}
+	}
+}
+
+// A shell script that starts a program with "&" makes it ignore SIGINT. The signal cannot end such a process, so it must not make
+// the process leave either.
+func TestIgnoredSignalStaysIgnored(t *testing.T) {
+	if os.Getenv("OWN_CHILD") == "" {
+		cmd := exec.Command("sh", "-c", `trap "" INT; exec "$0" -test.run=^TestIgnoredSignalStaysIgnored$`, os.Args[0])
+		cmd.Env = append(os.Environ(), "OWN_CHILD=1")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("%v: %s", err, out)
+		}
+		return
+	}
+	New().Start(t.Context(), time.Minute, func(context.Context) error { return nil })
+	if !signal.Ignored(os.Interrupt) {
+		t.Error("SIGINT is no longer ignored")
 	}
 }
