@@ -312,6 +312,22 @@ func TestJoinAfterACrash(t *testing.T) {
 	}
 }
 
+// A newcomer finds a crashed coordinator, but leaves before it has removed the other dead members. Its successor removes them.
+func TestSuccessorRemovesTheDeadAfterAnOrderlyHandover(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		nodes, links, pids := joinMany(t, s, "n", 2)
+		time.Sleep(3 * time.Second)
+		for i := range nodes {
+			crashAndAwaitDisconnect(nodes[i], links[i])
+		}
+		first, second := join(t, s, "first"), join(t, s, "second")
+		natstest.Check(t, first.Leave(t.Context()))
+		if took := goneAfter(t, second, pids...); took > 400*time.Millisecond {
+			t.Errorf("the dead were members for another %v", took)
+		}
+	})
+}
+
 // The server still knows the connection of a coordinator that is stopped or cut off. Then its lease decides.
 func TestSilenceIsNoEvidence(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {

@@ -173,16 +173,15 @@ type takeover struct {
 	newcomer    bool // this node was no standby, so it used the short newcomerProbeGap
 }
 
-// probeAfterTakeover runs on a coordinator that has deposed its predecessor or is a newcomer. Other members
-// may have crashed together with the predecessor, while nobody collected reports. So it probes the
-// predecessor and some members of the last view. If many are absent, the failureDetector leaves them to
-// their leases.
+// probeAfterTakeover runs on every new coordinator. Members may have crashed while nobody collected reports,
+// and a predecessor that has left takes its suspicions with it. So the coordinator probes a deposed predecessor
+// and some members of the last view. If many are absent, the failureDetector leaves them to their leases.
 func (t *memberTracker) probeAfterTakeover(ctx context.Context, queue *reportQueue) {
 	last := queue.takeover
-	if last.pid == "" && !last.newcomer {
+	if t.Evidence == nil {
 		return
 	}
-	if !last.newcomer && t.Probe.run(ctx, last.pid) == noResponder {
+	if last.pid != "" && !last.newcomer && t.Probe.run(ctx, last.pid) == noResponder {
 		t.detector.markFailed(last.incarnation, Unheard)
 	}
 	var ids []incarnation
@@ -195,6 +194,9 @@ func (t *memberTracker) probeAfterTakeover(ctx context.Context, queue *reportQue
 		}
 	}
 	t.probes.Go(func() {
+		if wait := t.Evidence.reconnectGraceLeft(); wait > 0 {
+			_ = pause.For(ctx, wait) // the others may be reconnecting too; the loop sees whether ctx has ended
+		}
 		for _, id := range ids {
 			if ctx.Err() == nil && t.Probe.run(ctx, id.pid) == noResponder {
 				queue.offer(report{id, Unheard})
