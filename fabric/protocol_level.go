@@ -36,6 +36,14 @@ func (e *LevelError) Error() string {
 }
 func (e *LevelError) Unwrap() error { return ErrLevel }
 
+// A raiseError is the LevelError of [Raise], in which Build is the requested level.
+type raiseError struct{ cause *LevelError }
+
+func (e raiseError) Error() string {
+	return fmt.Sprintf("%v: %s does not support level %d: upgrade every member to a release of level %[3]d first", ErrLevel, e.cause.Behind, e.cause.Build)
+}
+func (e raiseError) Unwrap() error { return e.cause }
+
 // Raise raises the fabric's protocol level, at most to that of this build, and signals the members to read
 // it. Afterwards no process of a lower level can join, and the level cannot be lowered. So raise it only
 // when nobody will roll back to an earlier release. A joining process also raises the level by itself, but
@@ -74,7 +82,7 @@ func awaitLevel(ctx context.Context, bucket *kv.Bucket, to int, dry bool) error 
 		case err != nil:
 			return err
 		case behind != "" && !gone:
-			return &kv.LevelError{Fabric: bucket.Level(), Build: to, Behind: behind}
+			return raiseError{&LevelError{Fabric: bucket.Level(), Build: to, Behind: PID(behind)}}
 		case dry, time.Since(since) >= bucket.Longest():
 			return nil
 		}
