@@ -46,6 +46,9 @@ func (r *certificateReloader) reload() error {
 }
 
 func (r *certificateReloader) reloadLocked() error {
+	if r.current != nil && smallfile.ReadsOnce(r.certFile, r.keyFile) {
+		return nil
+	}
 	pair, err := smallfile.KeyPair(r.certFile, r.keyFile)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrConfig, err)

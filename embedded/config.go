@@ -92,7 +92,7 @@ type Config struct {
 	// CertFile and KeyFile are the paths of the server's certificate and key, in PEM format. Setting them
 	// turns on TLS, and they replace any certificate in the field TLS. The server reads them for each new
 	// connection, so a renewed certificate needs no restart. While the files cannot be used, the server keeps
-	// the previous certificate and logs a warning.
+	// the previous certificate and logs a warning. If one of them is a pipe, both are read only at the start.
 	CertFile, KeyFile string
 
 	// Insecure turns off authentication, unless Credentials or Options sets it up. It also allows listeners

@@ -62,6 +62,9 @@ func TestDoctorWarnsOfExpiringCertificate(t *testing.T) {
 			if _, connected := wrong["bucket"]; !connected || warned != (tt.want != nil) { // the server has no fabric yet
 				t.Fatalf("found %v, want a warning with %q", wrong, tt.want)
 			}
+			if strings.Contains(got.Fix, "SIGHUP") {
+				t.Errorf("the advice %q would kill a process that embeds its server", got.Fix)
+			}
 			for _, part := range tt.want {
 				if !strings.Contains(got.Message, part) {
 					t.Errorf("the warning is %q, want %q in it", got.Message, part)

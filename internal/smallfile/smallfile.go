@@ -47,3 +47,14 @@ func Check(path string) error {
 	}
 	return nil
 }
+
+// ReadsOnce reports whether one of the paths names a pipe or a device, whose bytes come only once. Opening a named pipe
+// again would also block until somebody writes to it.
+func ReadsOnce(paths ...string) bool {
+	for _, path := range paths {
+		if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() && !info.IsDir() {
+			return true
+		}
+	}
+	return false
+}

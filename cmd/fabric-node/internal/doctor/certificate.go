@@ -30,7 +30,7 @@ func (d *doctor) checkCertificate(nc *nats.Conn) {
 		d.Found.add("certificate", healthy, "", "%s of %s is valid until %s", what, server, date)
 		return
 	}
-	d.Found.add("certificate", Warning, "renew the certificate, then send the server SIGHUP to load it",
+	d.Found.add("certificate", Warning, "renew the certificate; fabric-node and package embedded load the new files by themselves, and a separate nats-server needs: nats-server --signal reload",
 		"%s of %s expires in %s, on %s; after that, no process can connect", what, server, screen.Age(left), date)
 }
 

@@ -24,6 +24,10 @@ func (set *serverSet) reloadOnHangup(ctx context.Context, hangup <-chan os.Signa
 		case <-ctx.Done():
 			return
 		}
+		if set.fixedCertificate {
+			set.app.Log.Warn("nothing was reloaded, because --tls-cert or --tls-key is a pipe; restart the server to change its certificate")
+			continue
+		}
 		var err error
 		for _, srv := range set.servers {
 			err = errors.Join(err, srv.ReloadCertificate())
