@@ -52,41 +52,23 @@ type removeObject struct {
 }
 
 func deleteFabric(ctx context.Context, a *cli.App, cfg status.Config, confirm cli.Confirmation) error {
-	f, err := a.ReadStatus(ctx, cfg)
-	if err != nil {
-		return err
-	}
-	name := a.Opts.Cluster + "/" + a.Opts.Env
-	if len(f.Members) > 0 {
-		return cli.InUse("fabric", name, knownPIDs(f)[:len(f.Members)])
-	}
-	if err := checkNoGuests(ctx, a, cfg); err != nil {
-		return err
-	}
 	nc := cmp.Or(cfg.Control, cfg.Conn)
 	js, err := cli.JetStream(nc, cfg.Domain)
 	if err != nil {
 		return err
 	}
-	var streams []string
-	for _, stream := range kv.Streams(kv.Name(a.Opts.Cluster, a.Opts.Env)) {
-		limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
-		_, err := js.Stream(limited, stream)
-		cancel()
-		if errors.Is(err, jetstream.ErrStreamNotFound) {
-			continue
-		}
-		if err != nil {
-			return fmt.Errorf("read the stream %s: %w", stream, err)
-		}
-		streams = append(streams, stream)
+	f, streams, err := readUnusedFabric(ctx, a, cfg, js)
+	if err != nil {
+		return err
 	}
-	if len(streams) == 0 {
-		return a.NoFabric(ctx)
-	}
-	what := fmt.Sprintf("fabric %s with %s", name, contentsOf(f))
+	what := fmt.Sprintf("fabric %s/%s with %s", a.Opts.Cluster, a.Opts.Env, contentsOf(f))
 	if err := confirm.Ask(ctx, a, what); err != nil {
 		return err
+	}
+	if confirm.Asks() { // a process may have joined while the question was open
+		if _, streams, err = readUnusedFabric(ctx, a, cfg, js); err != nil {
+			return err
+		}
 	}
 	o := removeObject{Cluster: a.Opts.Cluster, Env: a.Opts.Env, Removed: streams, DryRun: confirm.DryRun}
 	if confirm.DryRun {
@@ -105,6 +87,35 @@ func deleteFabric(ctx context.Context, a *cli.App, cfg status.Config, confirm cl
 		}
 	}
 	return confirm.Report(a, what, o)
+}
+
+// readUnusedFabric returns the status of the fabric and the names of its streams, or an error if a process uses it.
+func readUnusedFabric(ctx context.Context, a *cli.App, cfg status.Config, js jetstream.JetStream) (f *status.Fabric, streams []string, err error) {
+	if f, err = a.ReadStatus(ctx, cfg); err != nil {
+		return nil, nil, err
+	}
+	if len(f.Members) > 0 {
+		return nil, nil, cli.InUse("fabric", cfg.Cluster+"/"+cfg.Env, knownPIDs(f)[:len(f.Members)])
+	}
+	if err := checkNoGuests(ctx, a, cfg); err != nil {
+		return nil, nil, err
+	}
+	for _, stream := range kv.Streams(kv.Name(cfg.Cluster, cfg.Env)) {
+		limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
+		_, err := js.Stream(limited, stream)
+		cancel()
+		if errors.Is(err, jetstream.ErrStreamNotFound) {
+			continue
+		}
+		if err != nil {
+			return nil, nil, fmt.Errorf("read the stream %s: %w", stream, err)
+		}
+		streams = append(streams, stream)
+	}
+	if len(streams) == 0 {
+		return nil, nil, a.NoFabric(ctx)
+	}
+	return f, streams, nil
 }
 
 // checkNoGuests returns an error if a job process is connected, because it would recreate the fabric.

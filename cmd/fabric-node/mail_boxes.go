@@ -68,25 +68,39 @@ waiting messages.`,
 			if err := cmp.Or(a.CheckFabricName(ctx), cli.CheckNames("pid", pid)); err != nil {
 				return err
 			}
-			f, err := a.ReadStatusOnce(ctx)
+			box, err := readUnusedMailbox(ctx, a, pid)
 			if err != nil {
 				return err
 			}
-			i := slices.IndexFunc(f.Mail, func(m status.Mail) bool { return string(m.PID) == pid })
-			if i < 0 {
-				return unknownMailbox(a, f, pid)
-			}
-			if m := f.Member(fabric.PID(pid)); m != nil {
-				return cli.InUse("mailbox", pid, []string{"a process on " + m.Host})
-			}
-			deletion := cli.Deletion{Kind: "mailbox", Name: pid, Contents: "its " + screen.Plural(f.Mail[i].Waiting, "waiting message")}
+			deletion := cli.Deletion{Kind: "mailbox", Name: pid, Contents: "its " + screen.Plural(box.Waiting, "waiting message")}
 			return confirm.Delete(ctx, a, deletion, func(ctx context.Context) error {
+				if confirm.Asks() { // the process may have started while the question was open
+					if _, err := readUnusedMailbox(ctx, a, pid); err != nil {
+						return err
+					}
+				}
 				return changeMailboxes(ctx, a, fabric.RemoveMailboxes, pid)
 			})
 		}),
 	}
 	confirm.Bind(cmd.Flags())
 	return cmd
+}
+
+// readUnusedMailbox returns the mailbox of pid, or an error if there is none or its process is running.
+func readUnusedMailbox(ctx context.Context, a *cli.App, pid string) (status.Mail, error) {
+	f, err := a.ReadStatusOnce(ctx)
+	if err != nil {
+		return status.Mail{}, err
+	}
+	i := slices.IndexFunc(f.Mail, func(m status.Mail) bool { return string(m.PID) == pid })
+	if i < 0 {
+		return status.Mail{}, unknownMailbox(a, f, pid)
+	}
+	if m := f.Member(fabric.PID(pid)); m != nil {
+		return status.Mail{}, cli.InUse("mailbox", pid, []string{"a process on " + m.Host})
+	}
+	return f.Mail[i], nil
 }
 
 // unknownMailbox returns the error for a PID that f lists no mail for, which may be because the mail was not readable.
