@@ -69,6 +69,15 @@ func TestHTTP(t *testing.T) {
 	awaitStatusCode(t, at+"/readyz", 200)
 	checkResponse(t, at+"/metrics", 200, `natsfabric_leader{election="billing",fabric="shop/production"} 1`)
 	checkResponse(t, at+"/", 200, "<!doctype html>")
+	for path, want := range map[string]int{"/leader?election=billing": 200, "/leader?election=other": 503, "/readyz": 200} {
+		request := must(http.NewRequestWithContext(t.Context(), http.MethodOptions, at+path, nil)) // the default of HAProxy's health checks
+		request.Host = "haproxy.example.com"
+		r := natstest.Must(http.DefaultClient.Do(request))(t)
+		r.Body.Close()
+		if r.StatusCode != want {
+			t.Errorf("OPTIONS %s: %d, want %d", path, r.StatusCode, want)
+		}
+	}
 	_, text := getAs(t, at, "status.example.com")
 	flag := regexp.MustCompile("--([a-z-]+)").FindStringSubmatch(text)
 	if run, _, err := newRoot(&cli.App{}).Find([]string{"run"}); err != nil || flag == nil || run.Flags().Lookup(flag[1]) == nil {

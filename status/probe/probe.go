@@ -19,15 +19,19 @@ import (
 // so pass a context that the first SIGTERM cancels, such as that of signal.NotifyContext.
 func Handler(ctx context.Context, node *fabric.Node) http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) {
+	handle := func(path string, f http.HandlerFunc) {
+		mux.Handle("GET "+path, f)
+		mux.Handle("OPTIONS "+path, f) // the default method of HAProxy's health checks
+	}
+	handle("/livez", func(w http.ResponseWriter, _ *http.Request) {
 		var wrong []string
 		if err := context.Cause(node.Context()); err != nil {
 			wrong = append(wrong, "node: "+err.Error())
 		}
 		writeResult(w, wrong)
 	})
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { writeResult(w, notReadyReasons(ctx, node)) })
-	mux.HandleFunc("GET /leader", func(w http.ResponseWriter, r *http.Request) {
+	handle("/readyz", func(w http.ResponseWriter, _ *http.Request) { writeResult(w, notReadyReasons(ctx, node)) })
+	handle("/leader", func(w http.ResponseWriter, r *http.Request) {
 		name := r.URL.Query().Get("election")
 		leads, known := inside.Host(node).Session.Leads()[name]
 		switch {

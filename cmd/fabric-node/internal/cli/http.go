@@ -101,8 +101,8 @@ func (s *httpServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // while check returns nil.
 func (s *httpServer) Watch(ctx context.Context, check func() error) {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
+	mux.HandleFunc("/livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
+	mux.HandleFunc("/readyz", func(w http.ResponseWriter, _ *http.Request) {
 		if err := cmp.Or(context.Cause(ctx), check()); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
@@ -126,7 +126,7 @@ func (s *httpServer) serveNode(ctx context.Context, a *App, node *fabric.Node) (
 	mux := http.NewServeMux()
 	probes := probe.Handler(ctx, node)
 	for _, path := range []string{"/livez", "/readyz", "/leader"} {
-		mux.Handle("GET "+path, probes)
+		mux.Handle(path, probes)
 	}
 	metrics := prom.Handler(node)
 	mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, r *http.Request) {
