@@ -19,7 +19,7 @@ const (
 )
 
 func (n *Node) bucketChecker() bucketcheck.Checker {
-	return bucketcheck.Checker{Conn: n.conn.NC, Subjects: n.subjects, Bucket: n.bucket}
+	return bucketcheck.Checker{Conn: n.conn.NC, Subjects: n.subjects, Bucket: n.bucket, Cluster: n.cfg.Cluster, Env: n.cfg.Env}
 }
 
 // refuseSecondBucket returns a [*kv.SecondBucketError] if this node is joining, and would be the first member of a

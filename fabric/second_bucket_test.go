@@ -2,6 +2,7 @@ package fabric_test
 
 import (
 	"errors"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -47,6 +48,9 @@ func TestJoinRefusesASecondBucket(t *testing.T) {
 			t.Fatalf("second bucket exists: %t: Join = %v, want ErrSecondBucket with the domain and its setting", exists, err)
 		}
 		if exists {
+			if want := `the younger one \(created .* "hub"\) is used by member a, .* "edge"\) by this process;.* fabric delete`; !regexp.MustCompile(want).MatchString(err.Error()) {
+				t.Errorf("Join = %v, want a match of %s", err, want)
+			}
 			natstest.DeleteStream(t, js, "KV_fab_c_production")
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nuid"
 
+	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/token"
 	"github.com/natsfabric/natsfabric/internal/wire"
@@ -42,6 +43,8 @@ type Checker struct {
 	Conn     *nats.Conn // the connection for messages
 	Subjects wire.Subjects
 	Bucket   *kv.Bucket
+
+	Cluster, Env string // for the advice in errors
 }
 
 // subject returns the subject on which from sends to the process to. from may be "*", and to may be [wire.Nobody].
@@ -102,21 +105,16 @@ func (c Checker) check(ctx context.Context, joining bool) error {
 		return err
 	}
 	second, err := c.findDifference(ctx, joining)
-	if second == nil || !second.own.Same(first.own) || !second.other.Same(first.other) {
+	if second == nil || !second.Own.Bucket.Same(first.Own.Bucket) || !second.Other.Bucket.Same(first.Other.Bucket) {
 		return err
 	}
-	return &kv.SecondBucketError{PID: second.pid, Domain: second.other.Domain}
-}
-
-// A difference is the reply of a member whose bucket is not that of this process.
-type difference struct {
-	pid        string
-	own, other kv.Identity
+	second.DeleteCommand = advice.Target{Cluster: c.Cluster, Env: c.Env, Context: "CONTEXT"}.Command("fabric delete")
+	return second
 }
 
 // findDifference sends one request, and returns the difference with the oldest bucket, or nil. If joining is set,
 // it returns nil at the first reply that names the bucket of this process.
-func (c Checker) findDifference(ctx context.Context, joining bool) (found *difference, err error) {
+func (c Checker) findDifference(ctx context.Context, joining bool) (found *kv.SecondBucketError, err error) {
 	me, nonce := c.Subjects.Me, nuid.Next()
 	replies, err := c.Conn.SubscribeSync(c.subject(me, "*"))
 	if err == nil {
@@ -129,9 +127,13 @@ func (c Checker) findDifference(ctx context.Context, joining bool) (found *diffe
 	}
 	wait, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
+	var ownMember string // a member that uses the bucket of this process
 	for {
 		m, err := replies.NextMsgWithContext(wait)
 		if errors.Is(err, nats.ErrNoResponders) || errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+			if found != nil {
+				found.Own.PID = ownMember
+			}
 			return found, nil
 		}
 		if err != nil {
@@ -148,9 +150,11 @@ func (c Checker) findDifference(ctx context.Context, joining bool) (found *diffe
 			return nil, err
 		case own.Same(r.Identity) && joining:
 			return nil, nil
-		case own.Same(r.Identity), !r.Exists():
-		case found == nil || r.Created.Before(found.other.Created):
-			found = &difference{pid, own, r.Identity}
+		case !r.Exists():
+		case own.Same(r.Identity):
+			ownMember = pid
+		case found == nil || r.Created.Before(found.Other.Bucket.Created):
+			found = &kv.SecondBucketError{Own: kv.BucketUser{Bucket: own}, Other: kv.BucketUser{Bucket: r.Identity, PID: pid}}
 		}
 	}
 }

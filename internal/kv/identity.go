@@ -34,26 +34,3 @@ func (b *Bucket) Identity(ctx context.Context) (Identity, error) {
 
 // Created returns the creation time of the bucket that was opened last, or the zero time before the first opening.
 func (b *Bucket) Created() time.Time { return b.createdAt() }
-
-// A SecondBucketError reports that a member of the fabric uses a bucket in another JetStream than this process.
-// Both buckets would grant the same PIDs, elections and locks.
-type SecondBucketError struct {
-	PID    string // the member
-	Domain string // the JetStream domain of the member's bucket, if it has one
-}
-
-// DomainSetting says where users set the JetStream domain.
-const DomainSetting = "Config.Domain, or jetstream_domain in the NATS context"
-
-// Problem is the first part of the error's text, without the fix.
-func (e *SecondBucketError) Problem() string {
-	where := fmt.Sprintf("the JetStream domain %q", e.Domain)
-	if e.Domain == "" {
-		where = "a JetStream without a domain"
-	}
-	return fmt.Sprintf("member %s uses another bucket than this process, in %s, so each side would elect its own leaders", e.PID, where)
-}
-
-func (e *SecondBucketError) Error() string {
-	return e.Problem() + ": give all processes the domain of one JetStream (" + DomainSetting + ")"
-}

@@ -13,11 +13,10 @@ import (
 // singleBucket reports whether all members that the doctor can reach use its bucket. If not, the other checks of the
 // bucket would mislead, for example by advising to create it.
 func (d *doctor) singleBucket(ctx context.Context, cfg fabric.Config) bool {
-	checker := bucketcheck.Checker{Conn: d.nc, Subjects: wire.NewSubjects(cfg.Cluster, cfg.Env, string(d.pid)), Bucket: d.bucket}
+	checker := bucketcheck.Checker{Conn: d.nc, Subjects: wire.NewSubjects(cfg.Cluster, cfg.Env, string(d.pid)), Bucket: d.bucket, Cluster: cfg.Cluster, Env: cfg.Env}
 	second, found := errors.AsType[*kv.SecondBucketError](checker.Check(ctx)) // other checks report the other errors
 	if found {
-		d.Found.add("domain", Critical, "give all processes the domain of one JetStream ("+kv.DomainSetting+"), and restart those that had another",
-			"%s", second.Problem())
+		d.Found.add("domain", Critical, second.Fix(), "%s", second.Problem())
 	}
 	return !found
 }
