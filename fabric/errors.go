@@ -83,8 +83,8 @@ var (
 	ErrLimit = errdefs.ErrLimit
 	// ErrNoJetStream: the server, or the account on it, has no JetStream.
 	ErrNoJetStream = errors.New("fabric: no JetStream")
-	// ErrOldServer: the server's JetStream API level is below 1 (NATS 2.11).
-	ErrOldServer = errors.New("fabric: server too old")
+	// ErrOldServer: the server is older than nats-server 2.11, so its JetStream API level is below 1.
+	ErrOldServer = errdefs.ErrOldServer
 	// ErrPermission: the server's permissions do not allow what a node needs.
 	// See [PermissionError].
 	ErrPermission = kv.ErrPermission

@@ -54,6 +54,9 @@ func withAdminConn(ctx context.Context, cfg Config, what string, pids []PID, wor
 		return err
 	}
 	defer cn.Close()
+	if err := conn.RefuseOld(cn.NC, cfg.Domain); err != nil {
+		return err
+	}
 	s := wire.NewSubjects(cfg.Cluster, cfg.Env, string(cfg.PID))
 	a := adminConn{cfg, cn, newBucket(cn, cfg, s, func(ctx context.Context) (bool, error) { return alone(ctx, cn.NC, s) }, nil), newMailStore(cfg, cn, s)}
 	for {

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"bufio"
 	"context"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"log/slog"
@@ -18,6 +20,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/conn"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -33,6 +36,12 @@ func TestUnusableServers(t *testing.T) {
 		want  string
 	}{
 		{"no JetStream", func(t *testing.T) string { return natsServer(t, &server.Options{}) }, "", "nats-server -js"},
+		{"account without JetStream", func(t *testing.T) string {
+			return serverWith(t, "accounts { A { users [{user: u, password: hunter2}] } }")
+		}, "u:hunter2@", "this user's account"},
+		{"TLS first", func(t *testing.T) string {
+			return natsServer(t, &server.Options{TLSConfig: &tls.Config{}, TLSHandshakeFirst: true, TLSTimeout: 0.1})
+		}, "", "tls_first"},
 		{"wrong password", func(t *testing.T) string {
 			return natsServer(t, &server.Options{JetStream: true, Username: "u", Password: "right"})
 		}, "u:hunter2@", "uthorization"},
@@ -52,6 +61,32 @@ func TestUnusableServers(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// oldServer returns the address of something that greets as nats-server 2.9.10 does, and answers only pings.
+func oldServer(t *testing.T, jetStream bool) string {
+	return listener(t, func(c net.Conn) {
+		fmt.Fprintf(c, `INFO {"server_id":"x","version":"2.9.10","proto":1,"headers":true,"max_payload":1048576,"jetstream":%t}`+"\r\n", jetStream)
+		for lines := bufio.NewScanner(c); lines.Scan(); {
+			if lines.Text() == "PING" {
+				io.WriteString(c, "PONG\r\n")
+			}
+		}
+	})
+}
+
+// Advice must not lead to the next refusal, as starting an old server with JetStream would.
+func TestOldServerIsRefusedOnce(t *testing.T) {
+	t.Parallel()
+	for _, jetStream := range []bool{false, true} {
+		addr := oldServer(t, jetStream)
+		for _, line := range []string{"run", "member list", "status", "fabric repair"} {
+			o := expect(t, exit.Connect, append(strings.Fields(line), "--timeout", "1s", "--ttl", "1s", "-s", addr)...).stderr("2.9.10", conn.SafeServers)
+			for _, wrong := range []string{"WARN", " -js", "2.11"} {
+				o.nowhere(wrong)
+			}
+		}
 	}
 }
 

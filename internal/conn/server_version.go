@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 )
 
 // SafeServers names the oldest releases of nats-server that have none of the [Flaws].
@@ -36,8 +38,8 @@ const (
 // Flaws returns the reasons why a server version is not safe for locks. It returns nil for a version that
 // it cannot parse.
 func Flaws(version string) (found []string) {
-	var r serverVersion
-	if n, _ := fmt.Sscanf(version, "%d.%d.%d", &r[0], &r[1], &r[2]); n != len(r) {
+	r, ok := parseVersion(version)
+	if !ok {
 		return nil
 	}
 	for _, f := range knownFlaws {
@@ -54,4 +56,28 @@ func WarnOld(nc *nats.Conn, log *slog.Logger) {
 	if found := Flaws(version); len(found) > 0 {
 		log.Warn("the server is old, and not safe for locks: "+strings.Join(found, "; "), "server", version, "want", SafeServers)
 	}
+}
+
+// oldestServer is the first release whose keys can expire.
+var oldestServer = serverVersion{2, 11, 0}
+
+// RefuseOld returns an error that wraps [errdefs.ErrOldServer] if the server of nc would store the bucket, and is too old
+// for that. It needs no request, so it also works for a server that runs without JetStream, where the advice to enable
+// JetStream would only lead to the next refusal. With a JetStream domain, and on a server of a cluster that has no JetStream
+// itself, the bucket is elsewhere, and opening it checks that server.
+func RefuseOld(nc *nats.Conn, domain string) error {
+	hasJetStream, _ := nc.ConnectedServerJetStream()
+	if domain != "" || !hasJetStream && nc.ConnectedClusterName() != "" {
+		return nil
+	}
+	version := nc.ConnectedServerVersion()
+	if r, ok := parseVersion(version); ok && slices.Compare(r[:], oldestServer[:]) < 0 {
+		return fmt.Errorf("%w: it is nats-server %s, so upgrade it to %s or later", errdefs.ErrOldServer, version, SafeServers)
+	}
+	return nil
+}
+
+func parseVersion(version string) (r serverVersion, ok bool) {
+	n, _ := fmt.Sscanf(version, "%d.%d.%d", &r[0], &r[1], &r[2])
+	return r, n == len(r)
 }

@@ -14,6 +14,7 @@ var (
 	ErrClosed       = errors.New("fabric: node closed")
 	ErrConnClosed   = errors.New("fabric: connection closed")
 	ErrConnect      = errors.New("fabric: cannot connect")
+	ErrOldServer    = errors.New("fabric: server too old")
 	ErrLimit        = errors.New("fabric: limit of the NATS user")
 
 	ErrUnknownOutcome = errors.New("fabric: outcome unknown")

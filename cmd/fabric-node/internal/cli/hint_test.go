@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"crypto/tls"
 	"crypto/x509"
 	"strings"
 	"testing"
@@ -37,6 +38,7 @@ func TestHintsDoNotAdviseASecondServer(t *testing.T) {
 	}{
 		{"127.0.0.1:1,127.0.0.1:2,127.0.0.1:3", nats.ErrNoServers, "start them again"},
 		{"127.0.0.1:1", nats.ErrMaxConnectionsExceeded, "max_connections"},
+		{"127.0.0.1:1", tls.RecordHeaderError{}, "remove tls_first"},
 		{"127.0.0.1:1", x509.UnknownAuthorityError{}, "NATS_CA"},
 		{"127.0.0.1:1", x509.HostnameError{Certificate: &x509.Certificate{}, Host: "a"}, "host name"},
 		{"127.0.0.1:1", x509.CertificateInvalidError{Reason: x509.Expired}, "expired"},

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/conn"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -42,6 +43,9 @@ func (a *App) WithStatusConfigAs(ctx context.Context, pid fabric.PID, reconnect 
 	}
 	defer nc.Close()
 	defer ctl.Close()
+	if err := conn.RefuseOld(ctl, ep.Domain); err != nil {
+		return err
+	}
 	cfg.Conn = nc
 	if ctl != nc {
 		cfg.Control = ctl

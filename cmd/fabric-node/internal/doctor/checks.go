@@ -14,6 +14,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/conn"
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
@@ -154,6 +155,10 @@ func (d *doctor) jetStreamFix(err error) string {
 
 // checkJetStream reports whether JetStream is available and recent enough for the bucket.
 func (d *doctor) checkJetStream(ctx context.Context) bool {
+	if err := conn.RefuseOld(d.ctl, d.ep.Domain); err != nil {
+		d.Found.add("jetstream", Critical, d.App.Hint(err), "%v", err)
+		return false
+	}
 	account, err := d.bucket.Account(ctx)
 	if err != nil {
 		wrapped := err
