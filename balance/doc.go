@@ -44,6 +44,9 @@
 // to another member. A member that cannot reach NATS gives up its indices [Config.Grace] before its lease expires. If
 // the total matters too, as in hash % total, [StrictEpoch] pauses all members for each change.
 //
+// A planned move waits for OnRevoke for as long as that takes. If the lease is ending, fabric.Held of the contexts of
+// OnAssign and OnRevoke is canceled, and the work must stop at once.
+//
 // A lease cannot stop a process that was paused from acting once more on its old share. [Group.Put] can, because the
 // server refuses the late write. With [Group.Token], other stores can refuse such writes as well.
 //

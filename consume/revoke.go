@@ -15,6 +15,10 @@ import (
 // straggler, because the cursor does not list its message as pending.
 const redeliveryMoveTimeout = 5 * time.Second
 
+// redeliveryWarningDelay is how long a move waits before it logs that a redelivery blocks it. That leaves the handler
+// more time to finish than a command gets by default.
+const redeliveryWarningDelay = redeliveryMoveTimeout + 25*time.Second
+
 // errMoved is the cause with which a move cancels a redelivery.
 var errMoved = errors.New("consume: the partition moves to another member, which repeats the redelivery")
 
@@ -28,7 +32,7 @@ func (c *Consumer) onRevoke(ctx context.Context, parts []int) {
 		list, began := c.releasePartitions(parts, running), time.Now()
 		c.waitUntil(func() bool {
 			if waited := time.Since(began); waited > redeliveryMoveTimeout {
-				c.cancelRevokedRedeliveries(waited > 2*redeliveryMoveTimeout)
+				c.cancelRevokedRedeliveries(waited > redeliveryWarningDelay)
 			}
 			if detach {
 				stragglers = append(stragglers, c.detachStragglers()...)
@@ -138,6 +142,22 @@ func (c *Consumer) drainHandlers(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, pullHeartbeat)
 		defer cancel()
 		c.storeReport(ctx)
+	}
+}
+
+// leaveGroup leaves the balance group. Its timeout is for storing the progress, so it starts again for as long as
+// onRevoke has to wait for a redelivery to finish.
+func (c *Consumer) leaveGroup(ctx context.Context) error {
+	for {
+		c.mu.Lock()
+		redelivering := slices.ContainsFunc(c.running, func(q *keyQueue) bool { return q.redelivering })
+		c.mu.Unlock()
+		attempt, cancel := context.WithTimeout(ctx, balance.DefaultRevokeTimeout)
+		err := c.group.Leave(attempt)
+		cancel()
+		if !redelivering || !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
+			return err
+		}
 	}
 }
 

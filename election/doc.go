@@ -28,6 +28,9 @@
 // processes and servers, and the loss of the bucket. The one exception is a lost bucket that is recreated
 // by a process that never saw it, and whose clock is earlier than the lost bucket's creation.
 //
+// When the context of a term is canceled for a shutdown or a handover, the next leader waits until the work has
+// finished. fabric.Held of that context tells the work when it cannot wait any longer, because the lease is ending.
+//
 // A valid term does not prove that an effect arrives in time, because a process can be paused between its
 // check and its effect for longer than the lease. If two processes must never do the same thing, use
 // fencing:

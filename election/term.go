@@ -98,7 +98,8 @@ func (t *Term) Context() context.Context { return t.ctx }
 
 // Valid reports whether the term holds at this moment. It checks the clock, so after the machine has slept
 // it returns false even if no timer has fired yet. It promises nothing about the next moment: fence
-// whatever must not be done twice.
+// whatever must not be done twice. It is also false once the term's context is canceled, so work that is
+// finishing must watch [fabric.Held] instead.
 func (t *Term) Valid() bool { return t.ctx.Err() == nil && t.grant.Valid() }
 
 // Confirm checks with the server that the term holds. It is low-level: [Term.Valid] is as safe and needs no

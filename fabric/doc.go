@@ -22,9 +22,10 @@
 //   - Requests: [Node.Request] to one process, [Node.Anycast] to any one of a service, [Node.Gather] to
 //     many.
 //   - Receiving: [Node.Handle], [Node.Serve] and [Node.Receive].
+//   - Stopping work that runs under a lease: [Held].
 //   - Byte streams: [Node.OpenStream] and [Node.AcceptStream].
 //
-// Most programs need nothing else. The package-level functions other than Join are for administration, and
+// Most programs need nothing else. The package-level functions other than Join and Held are for administration, and
 // the fabric-node command has equivalents. Methods whose comment says "low-level" are for diagnostics and
 // tuning.
 //

@@ -226,7 +226,8 @@ type Group struct {
 	// Members are the members of the group, in the order of the PIDs.
 	Members []Holder `json:"members"`
 
-	lost fabric.PID // a member that failed, if the group has no members left
+	lost   fabric.PID // a member that failed, if the group has no members left
+	moving bool       // indices have no holder only because their former holders are still finishing
 }
 
 // A Holder is a member of a balance group.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/lease"
@@ -26,7 +27,9 @@ func (s *snapshot) addGroups(f *Fabric) {
 		if s.verifyLeases {
 			v.Members = slices.DeleteFunc(v.Members, func(m *roster.Member) bool { return !m.Away && !s.alive(m.PID, m.Inc) })
 		}
-		f.Groups = append(f.Groups, groupOf(name, placement.DivisionOf(v)))
+		g := groupOf(name, placement.DivisionOf(v))
+		g.moving = s.isMoving(v)
+		f.Groups = append(f.Groups, g)
 	}
 	slices.SortFunc(f.Groups, func(a, b Group) int { return strings.Compare(a.Name, b.Name) })
 	for _, g := range f.Groups {
@@ -41,6 +44,21 @@ func (s *snapshot) addGroups(f *Fabric) {
 			}
 		}
 	}
+}
+
+// maxMoveTime is how long the members of a strict group may take to finish the work that a view has revoked, before
+// its indices count as unassigned. It is longer than the time that a command gets by default.
+const maxMoveTime = 30 * time.Second
+
+// isMoving reports whether a group is waiting for live members to finish revoked work, and has not waited for long.
+func (s *snapshot) isMoving(v *roster.View) (moving bool) {
+	for _, m := range v.Members {
+		if m.Going != "" && !s.alive(m.PID, m.Inc) {
+			return false
+		}
+		moving = moving || m.Going != ""
+	}
+	return moving && s.now.Sub(s.groupViewStored[v.Key]) < maxMoveTime
 }
 
 // emptyGroup returns a group that has no members left. Its view is stale, because no member remained to
@@ -116,7 +134,7 @@ func (g *Group) String() string {
 // checkGroup reports indices that no member works on.
 func (f *Fabric) checkGroup(g *Group) {
 	show := f.command("group show %s", g.Name)
-	if unassigned := g.Total - g.Held - g.Reserved; unassigned > 0 {
+	if unassigned := g.Total - g.Held - g.Reserved; unassigned > 0 && !g.moving {
 		p := Problem{Severity: Critical, Group: g.Name, causedBy: g.lost}
 		if len(g.Members) == 0 {
 			p.Fix = "start a member of " + g.Name + "; if the group is retired: " + f.deleteGroupCommand(g.Name)

@@ -35,16 +35,17 @@ type snapshot struct {
 
 	// The fields below are derived from those above.
 	members          *roster.View
-	viewStored       time.Time        // when that view was written
-	groups           []*roster.View   // the views of the balance groups
-	electionRecords  []electionRecord // the elections, in the order of their names
-	coordinatorAlive bool             // the coordinator renews its lease
-	lease            time.Duration    // of the coordinator, if it is current
-	leaseEnds        time.Time        // when that lease expires
-	aliveByInc       map[uint64]bool  // caches the results of alive
-	verifyLeases     bool             // the list of members may be stale, so each member's lease is checked
-	past             bool             // this is a past snapshot; sessions are not recorded
-	history          *historyBuilder  // the events around that time; nil for the present
+	viewStored       time.Time            // when that view was written
+	groups           []*roster.View       // the views of the balance groups
+	groupViewStored  map[string]time.Time // when each was written, by key
+	electionRecords  []electionRecord     // the elections, in the order of their names
+	coordinatorAlive bool                 // the coordinator renews its lease
+	lease            time.Duration        // of the coordinator, if it is current
+	leaseEnds        time.Time            // when that lease expires
+	aliveByInc       map[uint64]bool      // caches the results of alive
+	verifyLeases     bool                 // the list of members may be stale, so each member's lease is checked
+	past             bool                 // this is a past snapshot; sessions are not recorded
+	history          *historyBuilder      // the events around that time; nil for the present
 }
 
 // An electionRecord is the parsed claim of an election.
@@ -60,7 +61,7 @@ var groupViewPrefix = lease.KeyView(lease.RosterGroup(""))
 
 // parse decodes the view of the members, the views of the groups, and the elections.
 func (s *snapshot) parse() (err error) {
-	s.members, s.aliveByInc = &roster.View{}, map[uint64]bool{}
+	s.members, s.aliveByInc, s.groupViewStored = &roster.View{}, map[uint64]bool{}, map[string]time.Time{}
 	for _, e := range s.views {
 		switch {
 		case e.Key == lease.KeyView(lease.RosterMembers):
@@ -68,6 +69,7 @@ func (s *snapshot) parse() (err error) {
 			s.viewStored = e.Stored.UTC()
 		case strings.HasPrefix(e.Key, groupViewPrefix):
 			s.groups = append(s.groups, viewOf(e))
+			s.groupViewStored[e.Key] = e.Stored
 		}
 	}
 	s.electionRecords = make([]electionRecord, 0, len(s.elections))

@@ -31,6 +31,7 @@ type callbackColumn struct {
 	// move takes the work from the node a, and waits for that. It is nil if the work cannot be moved.
 	move func(ctx context.Context, operator *fabric.Node) error
 
+	onlyMoves      bool // it differs from another column only in move
 	moveIsSilent   bool // a move does not cancel the function's context
 	drainWaits     bool // Drain waits before it cancels that context
 	leaveStops     bool // Leave does not wait for the work, so it says "stop now"
@@ -41,6 +42,9 @@ type callbackColumn struct {
 
 var callbackColumns = []callbackColumn{
 	{name: "Lead", run: runLead, move: moveLeader, returnsError: true, logsError: true, survivesAPanic: true},
+	{name: "Lead with a transfer", run: runLead, move: transferLeader, onlyMoves: true},
+	{name: "Lead with preemption", run: runLead, move: preemptLeader, onlyMoves: true},
+	{name: "Each with a cancellation", run: runEach, move: cancelRun, onlyMoves: true},
 	{name: "Once", run: runOnce, move: moveLeader, returnsError: true, survivesAPanic: true},
 	{name: "Each", run: runEach, move: moveLeader, logsError: true, survivesAPanic: true},
 	{name: "Campaign", run: runCampaign, move: moveLeader, leaveStops: true},
@@ -61,6 +65,28 @@ func workLocker(node *fabric.Node) *lock.Locker {
 
 func moveLeader(ctx context.Context, operator *fabric.Node) error {
 	_, err := workElection(operator).AskResign(ctx)
+	return err
+}
+
+func transferLeader(ctx context.Context, operator *fabric.Node) error {
+	_, err := workElection(operator).AskTransfer(ctx, "b")
+	return err
+}
+
+// preemptLeader joins the election with a higher priority, and resigns when it has won.
+func preemptLeader(ctx context.Context, operator *fabric.Node) error {
+	term, err := must(election.New(operator, election.Config{Name: "work", Priority: 1, Preempt: true})).Campaign(ctx)
+	if err != nil {
+		return err
+	}
+	return term.Resign(ctx)
+}
+
+func cancelRun(ctx context.Context, operator *fabric.Node) error {
+	run, err := workElection(operator).AskCancel(ctx)
+	if err == nil && !run.Canceled {
+		err = errors.New("the run is " + run.Result())
+	}
 	return err
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/status"
 )
 
 // TestCallbackContract checks "Your work gets time to finish" of the guarantees for every kind of callback, in every
@@ -26,7 +27,7 @@ func TestCallbackContract(t *testing.T) {
 		applies func(callbackColumn) bool // nil: to all
 	}{
 		{"signal", func(c *callbackCell) { c.signal(); c.checkTimeToFinish(true) }, nil},
-		{"move", func(c *callbackCell) { c.move(); c.checkTimeToFinish(!c.col.moveIsSilent) }, movable},
+		{"move", (*callbackCell).checkMove, movable},
 		{"Leave", (*callbackCell).checkLeave, nil},
 		{"Leave gives up", (*callbackCell).checkLeaveGivesUp, nil},
 		{"Drain cancels in the end", (*callbackCell).checkDrainCancels, nil},
@@ -41,7 +42,7 @@ func TestCallbackContract(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			for _, col := range callbackColumns {
-				if row.applies == nil || row.applies(col) {
+				if (row.applies == nil || row.applies(col)) && (!col.onlyMoves || strings.Contains(row.name, "move")) {
 					natstest.RunBubble(t, col.name, func(t *testing.T, s *natstest.Server) { row.check(newCallbackCell(t, s, col)) })
 				}
 			}
@@ -54,16 +55,17 @@ const callbackFinishTimeout = 20 * time.Second
 
 // A callbackCell is one cell of TestCallbackContract. Its work on the node a runs until the test ends it.
 type callbackCell struct {
-	t    *testing.T
-	col  callbackColumn
-	a, b *fabric.Node
-	link *natstest.Link // of a
+	t      *testing.T
+	server *natstest.Server
+	col    callbackColumn
+	a, b   *fabric.Node
+	link   *natstest.Link // of a
 
 	ctx       context.Context // that the work got
 	cancel    func()          // cancels the context that the caller on a has passed
 	end       chan func() error
 	result    <-chan error   // of col.run on a
-	successor chan time.Time // when the work started on b
+	successor chan time.Time // when the work started again
 	logged    atomic.Bool    // the logger of a has got errWorkFailed
 	pending   sync.WaitGroup
 }
@@ -72,17 +74,10 @@ var errWorkFailed = errors.New("the database is down")
 
 // newCallbackCell returns when the work runs on a, and b waits for it.
 func newCallbackCell(t *testing.T, s *natstest.Server, col callbackColumn) *callbackCell {
-	c := &callbackCell{t: t, col: col, link: s.Link(), end: make(chan func() error), successor: make(chan time.Time, 1)}
+	c := &callbackCell{t: t, server: s, col: col, link: s.Link(), end: make(chan func() error), successor: make(chan time.Time, 1)}
 	t.Cleanup(c.pending.Wait)
-	join := func(pid fabric.PID, link *natstest.Link, logger *slog.Logger) *fabric.Node {
-		n := natstest.Must(fabric.Join(t.Context(), fabric.Config{
-			Cluster: "c", PID: pid, NATS: link.Options(), Lease: callbackLease, FinishTimeout: callbackFinishTimeout, Logger: logger,
-		}))(t)
-		t.Cleanup(func() { _ = n.Leave(t.Context()) }) // a may be cut off
-		return n
-	}
-	c.b = join("b", s.Link(), nil) // first, so that it coordinates the fabric
-	c.a = join("a", c.link, natstest.OnLog(func(r slog.Record) {
+	c.b = c.join("b", s.Link(), nil) // first, so that it coordinates the fabric
+	c.a = c.join("a", c.link, natstest.OnLog(func(r slog.Record) {
 		for attr := range r.Attrs {
 			if strings.Contains(attr.String(), errWorkFailed.Error()) {
 				c.logged.Store(true)
@@ -93,6 +88,7 @@ func newCallbackCell(t *testing.T, s *natstest.Server, col callbackColumn) *call
 	ctx, cancel := context.WithCancel(t.Context())
 	started, result := make(chan context.Context, 1), make(chan error, 1)
 	c.cancel, c.result = cancel, result
+	var calls atomic.Int64
 	c.pending.Go(func() {
 		defer func() {
 			if r := recover(); r != nil {
@@ -100,7 +96,11 @@ func newCallbackCell(t *testing.T, s *natstest.Server, col callbackColumn) *call
 			}
 		}()
 		result <- col.run(ctx, c.a, func(ctx context.Context) error {
-			offer(started, ctx)
+			if calls.Add(1) == 1 {
+				started <- ctx
+			} else { // after a move, a may get the work again
+				offer(c.successor, time.Now())
+			}
 			select {
 			case last := <-c.end:
 				return last()
@@ -122,6 +122,14 @@ func newCallbackCell(t *testing.T, s *natstest.Server, col callbackColumn) *call
 	return c
 }
 
+func (c *callbackCell) join(pid fabric.PID, link *natstest.Link, logger *slog.Logger) *fabric.Node {
+	n := natstest.Must(fabric.Join(c.t.Context(), fabric.Config{
+		Cluster: "c", PID: pid, NATS: link.Options(), Lease: callbackLease, FinishTimeout: callbackFinishTimeout, Logger: logger,
+	}))(c.t)
+	c.t.Cleanup(func() { _ = n.Leave(c.t.Context()) }) // it may be cut off
+	return n
+}
+
 // offer sends v, unless ch is full.
 func offer[T any](ch chan<- T, v T) {
 	select {
@@ -135,13 +143,18 @@ func (c *callbackCell) signal() {
 	time.Sleep(time.Second)
 }
 
-func (c *callbackCell) move() {
-	c.pending.Go(func() {
-		if err := c.col.move(c.t.Context(), c.b); err != nil && c.t.Context().Err() == nil {
-			c.t.Errorf("the move failed: %v", err)
-		}
-	})
+// move begins to move the work, and returns a second later.
+func (c *callbackCell) move() <-chan error {
+	operator, result := c.join("operator", c.server.Link(), nil), make(chan error, 1)
+	c.pending.Go(func() { result <- c.col.move(c.t.Context(), operator) })
 	time.Sleep(time.Second)
+	return result
+}
+
+func (c *callbackCell) checkMove() {
+	moved := c.move()
+	c.checkTimeToFinish(!c.col.moveIsSilent)
+	natstest.Check(c.t, natstest.Await(c.t, "the move", moved))
 }
 
 // stopNode calls Leave or Drain in the background, and returns a second later.
@@ -171,6 +184,11 @@ func (c *callbackCell) checkTimeToFinish(asked bool) {
 	c.checkRunning("after the request", asked)
 	time.Sleep(25 * time.Second)
 	c.checkRunning("25 s later", asked)
+	for _, p := range natstest.Must(status.Read(c.t.Context(), status.Config{Node: c.b}))(c.t).Problems {
+		if p.Code != status.CodeJobOverrunning { // the job of Each is due every few seconds
+			c.t.Errorf("while the work finishes, status has the problem %s: %s", p.Code, p.Text)
+		}
+	}
 	c.finish(context.Canceled)
 	natstest.AwaitWithin(c.t, 3*time.Second, "the successor", c.successor)
 }
