@@ -14,6 +14,9 @@
 // lease, the lock's context is canceled before anyone else can get the lock. A process can be paused between checking
 // its lock and using it, so pass [Lock.Token] to the protected resource, and have the resource refuse lower tokens.
 //
+// A shutdown also cancels the context of the function of [Locker.Do], but the lock is kept until the function has
+// returned. [fabric.Held] of that context ends only when the lock does.
+//
 // Requests are served first come, first served, across goroutines and nodes. Requests that arrive within a few
 // milliseconds or one round trip of each other may be served in either order. A release wakes only the next waiter. A
 // crashed holder or waiter is skipped once its lease has expired.
