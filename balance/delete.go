@@ -111,7 +111,7 @@ func deleteEvictions(ctx context.Context, bucket *kv.Bucket, group string) error
 		return err
 	}
 	for _, e := range entries {
-		_, err := bucket.Put(ctx, kv.Write{Key: e.Key, GuardRev: e.Rev, Absent: true, TTL: time.Second})
+		_, err := bucket.Put(ctx, kv.Write{Key: e.Key, GuardRev: e.Rev, Absent: true, TTL: evictionTTL})
 		if err != nil && !errors.Is(err, kv.ErrRefused) { // a refusal means that the eviction is new
 			return err
 		}

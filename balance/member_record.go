@@ -73,12 +73,10 @@ func (m *member) writeRecord(ctx context.Context, inc uint64, gone bool) error {
 	}
 	m.mu.Unlock()
 	var ttl time.Duration
-	switch {
-	case gone && m.cfg.Mode != Default && m.host.Session.Leaving().Err() == nil:
-		// No TTL. When the last member of a strict group leaves, nobody is left to update the view. While
-		// its process lives, only this record tells the next members that it has released its indices. A
-		// coordinator removes the record: see pruneDeparted.
-	case gone:
+	// While its process lives, the record of a member that has gone must stay. When the last member of a strict group
+	// leaves, only this record tells the next members that it has released its indices. And if the record expired, a crash
+	// of the server could bring back its request to be a member. A coordinator removes it later: see pruneDeparted.
+	if gone && m.host.Session.Leaving().Err() != nil {
 		ttl = goneRecordTTL + m.cfg.Rejoin
 	}
 	value, err := json.Marshal(w)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -374,7 +375,7 @@ func TestPlanFreesWhatAKeptPlaceWasGivingUp(t *testing.T) {
 }
 
 // All members of a strict group leave it at the same time, and their nodes stay in the fabric. Others take the work up
-// much later. Then nothing is left of the former members but what the group needs.
+// much later. When the former members' nodes have left too, their records are removed.
 func TestStrictAfterAllHaveLeft(t *testing.T) {
 	natstest.Slow(t)
 	for _, cfg := range []Config{{Mode: StrictIndex}, {Mode: StrictEpoch, Layout: Sticky}} {
@@ -392,6 +393,7 @@ func TestStrictAfterAllHaveLeft(t *testing.T) {
 			}
 			c := joinGroupOn(t, n, nil, cfg)
 			c.awaitShare(t, time.Minute, 0, 1, 1)
+			natstest.Check(t, errors.Join(a.node.Leave(t.Context()), b.node.Leave(t.Context())))
 			time.Sleep(5 * time.Minute)
 			memberRecords, err := inside.Host(n).Session.Bucket().List(t.Context(), memberrecord.Key("g", "*"))
 			if err != nil || len(memberRecords) != 1 {

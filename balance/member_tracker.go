@@ -119,7 +119,9 @@ func (t *memberTracker) applyRecord(e kv.Entry) {
 
 // applyEviction applies a change to an eviction record.
 func (t *memberTracker) applyEviction(e kv.Entry) {
-	if x, ok := parseEviction(e); ok {
+	// A crash of the server can bring back an eviction that a Restore had replaced, once that has expired.
+	expired := !e.Stored.IsZero() && t.m.host.Session.Bucket().Age(e) > evictionTTL
+	if x, ok := parseEviction(e); ok && !expired {
 		t.evictions[x.PID] = x
 	} else if e.Value == nil {
 		maps.DeleteFunc(t.evictions, func(_ string, x eviction) bool { return x.Key == e.Key })
@@ -277,8 +279,8 @@ func (t *memberTracker) membershipEnded(ctx context.Context, o *roster.Member) b
 }
 
 // pruneDeparted drops the state of members that are no longer in the view. It returns the records to sweep:
-// those whose incarnation is not in the fabric, and those that have been gone for goneRecordTTL and that
-// the view no longer needs.
+// those whose incarnation is not in the fabric. A record that is marked as gone first stays for goneRecordTTL, and
+// for as long as the view needs it.
 func (t *memberTracker) pruneDeparted(fabric, view *roster.View) (list []staleRecord) {
 	maps.DeleteFunc(t.endedCache, func(id membershipID, _ bool) bool {
 		m, placed := view.Find(id.pid)
@@ -292,7 +294,7 @@ func (t *memberTracker) pruneDeparted(fabric, view *roster.View) (list []staleRe
 		r := t.entries[key]
 		_, placed := view.Find(w.PID)
 		f, ok := fabric.Find(w.PID)
-		if w.Gone && !placed && time.Since(r.Seen) > goneRecordTTL || !w.Gone && (!ok || f.Inc != w.Inc) {
+		if inFabric := ok && f.Inc == w.Inc; !inFabric && (!w.Gone || !placed && time.Since(r.Seen) > goneRecordTTL) {
 			list = append(list, staleRecord{w, r.Rev})
 		}
 	}

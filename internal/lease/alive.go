@@ -122,3 +122,10 @@ func Behind(ctx context.Context, b *kv.Bucket, lvl int) (pid string, gone bool, 
 	}
 	return pid, gone, err
 }
+
+// Outlived reports whether the session r, whose entry is e, is so old that the server should have removed it. A crash of
+// the server brings such records back, with the claims of processes that left long ago. It compares clocks, so its result
+// must never be used to take over a claim.
+func (r SessionRecord) Outlived(b *kv.Bucket, e kv.Entry) bool {
+	return !e.Stored.IsZero() && b.Age(e) > sessionTTL(r.Lease())
+}

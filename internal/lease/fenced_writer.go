@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 	"unicode/utf8"
 
 	"github.com/nats-io/nuid"
@@ -132,22 +131,18 @@ func (g *Grant) Put(ctx context.Context, key string, value []byte) error {
 	return g.write(ctx, key, encode(r))
 }
 
-// write is Put for a whole record. If data is nil, write removes the record.
+// write is Put for a whole record. If data is nil, write replaces the record by a delete marker.
 func (g *Grant) write(ctx context.Context, key string, data []byte) error {
 	ctx, drop, err := g.writer.acquire(ctx)
 	if err != nil {
 		return err
 	}
 	defer drop()
-	var ttl time.Duration
-	if data == nil {
-		ttl = time.Second // of the delete marker
-	}
 	maybeApplied := false
 	for n := 0; ; n++ {
 		if err = g.fenceUnknownWrites(ctx); err == nil {
 			var rev uint64
-			rev, err = g.c.s.b.Put(ctx, kv.Write{Key: key, Value: data, Absent: data == nil, TTL: ttl, GuardKey: g.c.key, GuardRev: g.writer.rev})
+			rev, err = g.c.s.b.Put(ctx, kv.Write{Key: key, Value: data, Absent: data == nil, GuardKey: g.c.key, GuardRev: g.writer.rev})
 			switch {
 			case err == nil:
 				g.writer.written[key] = rev
@@ -282,7 +277,7 @@ func (g *Grant) isFenced(ctx context.Context) bool {
 func (g *Grant) Released() bool { return g.writer.ctx.Err() != nil }
 
 // releaseClaim closes the writer, waits for the write in flight, and releases the claim.
-func (g *Grant) releaseClaim(to string, ttl time.Duration) error {
+func (g *Grant) releaseClaim(to string, deleted bool) error {
 	w := &g.writer
 	ctx, cancel := g.c.s.releaseContext()
 	defer cancel()
@@ -304,5 +299,5 @@ func (g *Grant) releaseClaim(to string, ttl time.Duration) error {
 	if report := g.report.Load(); report != nil {
 		r.Job = report
 	}
-	return g.c.release(ctx, w.rev, r, to, ttl)
+	return g.c.release(ctx, w.rev, r, to, deleted)
 }

@@ -77,16 +77,14 @@ func TestForget(t *testing.T) {
 		time.Sleep(2 * time.Hour)
 		a = start(t, s, "a")
 		defer leave(t, a)
-		for _, pattern := range []string{"c.e.old", "e.old.*"} {
-			if left, err := a.Bucket().List(t.Context(), pattern); err != nil || len(left) > 0 {
-				t.Errorf("of %s there is %v, %v, want nothing", pattern, left, err)
-			}
+		if left, err := a.Bucket().List(t.Context(), "e.old.*"); err != nil || len(left) > 0 {
+			t.Errorf("old has the values %v, %v, want none", left, err)
 		}
 		if got := storedValue(t, a, "soon"); got != "4" {
 			t.Errorf("soon has kept %q, want 4", got)
 		}
-		if g := useElection(t, a, "old", "6"); g.Term != 1 || g.Token <= last {
-			t.Errorf("of old it is term %d with token %d, want the first, with one above %d", g.Term, g.Token, last)
+		if g := useElection(t, a, "old", "6"); g.Term != 3 || g.Token <= last {
+			t.Errorf("of old it is term %d with token %d, want term 3, with one above %d", g.Term, g.Token, last)
 		}
 		if got, err := a.Forget(within(t, time.Minute), lease.Elections, age, false); err != nil || !slices.Contains(got, "died") {
 			t.Errorf("Forget = %q, %v, want also the election whose leader nobody else found dead", got, err)

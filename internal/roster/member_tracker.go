@@ -247,6 +247,9 @@ func (t *memberTracker) applySessions(entries []kv.Entry) (changed bool) {
 		if renewed && t.detector.observeRenewal(time.Now(), incarnation{r.PID, r.Inc}) {
 			changed = true
 		}
+		if r.Outlived(t.Session.Bucket(), e) {
+			continue // it adds no member, but the challenger still ends its incarnation
+		}
 		m := &Member{PID: r.PID, Inc: r.Inc, Host: r.Host, Since: r.Since, Meta: r.Meta, NoInbox: r.NoInbox, OwnOnly: r.OwnOnly, Level: r.Level, More: r.More}
 		if !p.member.equal(m) {
 			t.setMember(p, m)
