@@ -199,9 +199,9 @@ type Config struct {
 	Replicas int
 
 	// BucketBytes is the maximum size of the bucket. It applies only if this Join creates the bucket. When
-	// the bucket is full, members cannot renew their leases, so allow 4 KiB per member, plus three times
-	// the size of what leaders and groups store. Default: no limit. If the account requires a limit, the
-	// default is 64 MiB, or less if the account has less space.
+	// the bucket is full, members cannot renew their leases, so allow 4 KiB per member, 300 bytes and the
+	// name for each held lock, and three times the size of what leaders and groups store. Default: no limit. If
+	// the account requires a limit, the default is 64 MiB, or less if the account has less space.
 	BucketBytes int64
 
 	// --- Monitoring ---

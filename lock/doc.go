@@ -19,7 +19,8 @@
 //
 // Requests are served first come, first served, across goroutines and nodes. Requests that arrive within a few
 // milliseconds or one round trip of each other may be served in either order. A release wakes only the next waiter. A
-// crashed holder or waiter is skipped once its lease has expired.
+// crashed holder or waiter is skipped once its lease has expired. [Revoke] asks a live holder to finish, but never takes
+// its lock away.
 //
 // Locks are not reentrant, and deadlocks are not detected: acquire several names in a fixed order.
 //
@@ -27,7 +28,8 @@
 //
 // Acquiring and releasing take one write to the fabric's bucket each. A second after its last release, a name takes no
 // storage, and the fabric's history does not record locks. A node slows its lock requests down when the server falls
-// behind, so that they cannot delay lease renewals.
+// behind, so that they cannot delay lease renewals. Waiting goroutines cost nothing, but beyond about 50 holders and
+// waiting processes of one name, each write costs more.
 //
 // The node needs [fabric.RoleCandidate]. Every candidate may write every lock.
 package lock
