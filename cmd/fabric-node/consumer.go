@@ -12,6 +12,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/fabric"
@@ -118,8 +119,8 @@ is running, it is canceled. If the group has a dead letter stream, the message i
 there. consumer retry brings a skipped message back.
 
 The exit code is 4 if the group has already handled the message, and 5 if no member skips
-it within --timeout. In that case the request stays stored until a member reaches the
-message.`,
+it within 25s or --timeout. In that case the request stays stored until a member reaches
+the message.`,
 		Example: `  fabric-node consumer skip -k shop ORDERS 112`,
 		Args:    cli.Exactly(2, 2, "GROUP SEQUENCE"),
 		RunE: a.OneShot(func(ctx context.Context, args []string) error {
@@ -128,6 +129,11 @@ message.`,
 				return err
 			}
 			return withConsumer(ctx, a, args[0], func(ctx context.Context, node *fabric.Node, g consume.GroupInfo) error {
+				if len(g.Members) > 0 { // the message's command has time to finish
+					var cancel context.CancelFunc
+					ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), process.StopWaitTimeout(a.Opts))
+					defer cancel()
+				}
 				if err := skipMessage(ctx, a, node, consume.Config{Group: g.Name}, seq); err != nil {
 					return err
 				}

@@ -37,7 +37,7 @@ from 1 to --limit.
 The exit code is that of COMMAND, or 5 if --wait has passed, 75 if the lock was lost or revoked, 125 if
 fabric-node failed, 128+n after signal n, and 2 to 4 before COMMAND was started.
 
-Guide: docs/locks.md`,
+Guides: docs/locks.md, docs/commands.md`,
 		Example: `  fabric-node lock -k shop migrate -- ./migrate.sh
   fabric-node lock -k shop order/4711 --wait 0s -- ./ship 4711   # only if it is free
   fabric-node lock -k shop uploads --limit 3 -- ./upload.sh

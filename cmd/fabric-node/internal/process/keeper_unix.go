@@ -147,7 +147,7 @@ func (k *keeperClient) stop() {
 
 // RunAsKeeper reports whether this process was started as a keeper. If so, it returns when the keeper's work is done.
 func RunAsKeeper() bool {
-	if len(os.Args) != 2 || os.Args[0] != KeeperName {
+	if len(os.Args) != 2 || os.Args[0] != KeeperName || len(os.Args[1]) != len(markPrefix) { // a short mark would match other processes
 		return false
 	}
 	// A service manager may signal all processes of a unit, and fabric-node still needs its keeper while it shuts down.

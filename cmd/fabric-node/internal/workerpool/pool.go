@@ -352,7 +352,7 @@ func Run(ctx context.Context, a *cli.App, ep cli.Endpoint, cfg balance.Config, f
 	if cfg.Mode != balance.Default && f.onChange != ChangeRestart {
 		cfg.OnRevoke = p.revoke
 	}
-	limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout+3*a.Opts.TTL)
+	limited, cancel := context.WithTimeout(ctx, JoinTimeout(a.Opts, f.grace))
 	g, err := balance.Join(limited, node, cfg)
 	cancel()
 	if err == nil {
@@ -372,6 +372,12 @@ func Run(ctx context.Context, a *cli.App, ep cli.Endpoint, cfg balance.Config, f
 		err = cmp.Or(err, p.resultAfterSignal())
 	}
 	return cmp.Or(err, leaveErr)
+}
+
+// JoinTimeout limits the join of a group. In a strict mode that waits for the member's first index, and so for a worker on another
+// host to finish, or for its lease to expire. That host's grace is not known, but is usually the default or that of this one.
+func JoinTimeout(o cli.Options, grace process.Grace) time.Duration {
+	return o.Timeout + 3*o.TTL + max(grace.Finish, process.DefaultFinishTimeout)
 }
 
 // waitForEnd waits until ctx is canceled, the pool has a result, or the member is removed from the group.
