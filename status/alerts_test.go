@@ -150,6 +150,9 @@ func TestAlertRules(t *testing.T) {
 			`connected{instance="a"} 0x40`, `renewal_failing{instance="a",code="nats_unreachable"} 1x40`,
 			`renewal_failing{instance="b",code="nats_writes_hang"} 1x40`,
 		}, outage("nats_no_quorum")),
+		ruleTest("a storage limit that costs the quorum", []string{
+			connected, unreadable, `problems_by_code{instance="a",code="nats_no_quorum"} 1x40`, `problems_by_code{instance="b",code="nats_storage_full"} 1x40`,
+		}, outage("nats_storage_full")),
 		ruleTest("only the processes know the reason", []string{
 			connected, unreadable, `renewal_failing{instance="a",code="nats_no_quorum"} 1x40`, `lease_remaining_seconds{instance="a"} 0x40`,
 		}, outage("nats_no_quorum")),

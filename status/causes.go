@@ -2,7 +2,6 @@ package status
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -11,10 +10,6 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
-
-// ErrNoQuorum means that the fabric cannot be read, because JetStream has no leader. Either a majority of the NATS
-// servers is down, or they are electing a leader, which takes a few seconds.
-var ErrNoQuorum = errors.New("NATS has no quorum")
 
 // maxSimilarProblems is how many similar problems are listed separately.
 const maxSimilarProblems = 3
@@ -37,7 +32,7 @@ var stallCauses = map[kv.Trouble]stallCause{
 		"raise max_file for the server or the account, or delete unused streams"},
 	kv.Denied: {CodeNATSWriteDenied, "NATS does not accept writes: the members lack permission",
 		"restore the members' permissions: fabric-node permissions --help"},
-	kv.Unserved: {CodeNATSNoQuorum, "NATS does not accept writes: the bucket has no leader",
+	kv.Unserved: {CodeNATSNoQuorum, "NATS has no quorum, so the bucket has no leader",
 		"start the servers that are down, because JetStream needs a majority"},
 }
 

@@ -21,7 +21,7 @@ import (
 )
 
 // Read returns the current state of the fabric. For a fabric that does not exist, it returns an empty state
-// and no error. If too many servers of a NATS cluster are down, the error wraps [ErrNoQuorum].
+// and no error. If the bucket has no leader, the error wraps an [OutageError] that says why.
 func Read(ctx context.Context, cfg Config) (*Fabric, error) {
 	r, err := cfg.newReader()
 	if err != nil {
@@ -41,12 +41,17 @@ func (r *reader) read(ctx context.Context, rosters func(context.Context, *snapsh
 		err      error
 		wg       sync.WaitGroup
 	)
-	wg.Go(func() { counts = r.readMail(ctx) })
-	wg.Go(func() { locks, locksErr = r.readLocks(ctx) })
-	wg.Go(func() { err = r.readRecords(ctx, &s, rosters) })
+	parts, cancelParts := context.WithCancel(ctx)
+	defer cancelParts()
+	wg.Go(func() { counts = r.readMail(parts) })
+	wg.Go(func() { locks, locksErr = r.readLocks(parts) })
+	err = r.readRecords(ctx, &s, rosters)
+	if err != nil {
+		cancelParts() // in an outage they would use up the time that explainOutage needs
+	}
 	wg.Wait()
 	if err != nil {
-		return nil, fmt.Errorf("status of %s/%s: %w", r.cfg.Cluster, r.cfg.Env, publicError(err))
+		return nil, fmt.Errorf("status of %s/%s: %w", r.cfg.Cluster, r.cfg.Env, r.explainOutage(ctx, publicError(err)))
 	}
 	if lvl := kv.LevelOf(s.open); lvl > level.Build {
 		return nil, &fabric.LevelError{Fabric: lvl, Build: level.Build}
@@ -73,8 +78,6 @@ func publicError(err error) error {
 	switch {
 	case foreign:
 		return fmt.Errorf("%w: %w", fabric.ErrBucket, err)
-	case errors.Is(err, kv.ErrNoLeader):
-		return fmt.Errorf("%w (%w): %s", ErrNoQuorum, err, stallCauses[kv.Unserved].fix)
 	case errors.Is(err, nats.ErrNoResponders):
 		return fmt.Errorf("%w: %w", fabric.ErrNoJetStream, err)
 	}

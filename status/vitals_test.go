@@ -91,8 +91,9 @@ func TestNoQuorum(t *testing.T) {
 		defer s.Intercept("$JS.API.STREAM.MSG.GET.KV_fab_shop_production", func([]byte) []byte {
 			return []byte(`{"error":{"code":503,"err_code":10008,"description":"JetStream system temporarily unavailable"}}`)
 		})()
-		if _, err := status.Read(t.Context(), status.Config{Node: observer}); !errors.Is(err, status.ErrNoQuorum) {
-			t.Errorf("Read returned %v, want ErrNoQuorum", err)
+		_, err := status.Read(t.Context(), status.Config{Node: observer})
+		if outage, ok := errors.AsType[*status.OutageError](err); !ok || outage.Problem.Code != status.CodeNATSNoQuorum {
+			t.Errorf("Read returned %v, want an OutageError about the quorum", err)
 		}
 		exports(t, exposition(t, observer),
 			`natsfabric_status_readable{fabric="shop/production"} 0`,
@@ -121,5 +122,17 @@ func TestFullInboxIsExported(t *testing.T) {
 		natstest.Check(t, sender.Send(t.Context(), "slow", nil))
 		time.Sleep(time.Second)
 		exports(t, exposition(t, sender), `natsfabric_problems_by_object{code="inbox_full",fabric="shop/production",object="slow",severity="warning"} 1`)
+	})
+}
+
+// The limit of an account is a storage limit too, although the server refuses the writes with another error.
+func TestAccountStorageLimit(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		node := join(t, s.Link(), "a")
+		defer s.Intercept("$KV.fab_shop_production.>", func([]byte) []byte {
+			return []byte(`{"error":{"code":400,"err_code":10002,"description":"resource limits exceeded for account"}}`)
+		})()
+		time.Sleep(7 * time.Second)
+		exports(t, exposition(t, node), `natsfabric_problems_by_code{code="nats_storage_full",fabric="shop/production"} 1`)
 	})
 }

@@ -2,7 +2,6 @@ package status
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"maps"
@@ -44,7 +43,7 @@ const (
 // snapshot waits for the members' vitals; later ones use the latest replies.
 //
 // If NATS is unreachable or the bucket cannot be read, Watch yields one error and keeps retrying. It yields
-// another if the reason turns out to be [ErrNoQuorum], which the servers take some seconds to notice. The next
+// another when it finds a new [OutageError], because the servers take some seconds to notice one. The next
 // snapshot signals recovery. The iteration ends when the caller leaves the loop, or with an error when ctx
 // is canceled or the connection is closed permanently.
 func Watch(ctx context.Context, cfg Config) iter.Seq2[*Fabric, error] {
@@ -99,7 +98,7 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 			f, err := w.readSnapshot(ctx)
 			switch {
 			case ctx.Err() != nil:
-			case err != nil && (away == nil || errors.Is(err, ErrNoQuorum) && !errors.Is(away, ErrNoQuorum)):
+			case err != nil && (away == nil || outageCode(err) != "" && outageCode(err) != outageCode(away)):
 				away, last = err, nil
 				if !yield(nil, err) {
 					return nil

@@ -9,9 +9,11 @@ groups:
         expr: max by (fabric) (natsfabric_status_readable)
       # The problem of NATS itself, from the first of three sources that has one: what status shows; the reason why the
       # processes' own renewals fail, if none can read the fabric and none has a lease left; and the loss of all connections.
+      # A storage limit comes first, because it also costs a cluster its quorum, and some processes may see only that.
       - record: fabric_code:natsfabric_outage:max
         expr: |
-          max by (fabric, code) (natsfabric_problems_by_code{code=~"nats_.+"})
+          max by (fabric, code) (natsfabric_problems_by_code{code="nats_storage_full"})
+          or on (fabric) max by (fabric, code) (natsfabric_problems_by_code{code=~"nats_.+"})
           or on (fabric) (
             max by (fabric, code) (natsfabric_renewal_failing{code!="nats_unreachable"})
             unless on (fabric) fabric:natsfabric_status_readable:max == 1

@@ -107,18 +107,17 @@ func (s *Source) ReadFabric(ctx context.Context) []Sample {
 	return s.fabricSamples
 }
 
-// readStatus reads the fabric. Without a quorum it cannot be read, but the error shows that problem.
+// readStatus reads the fabric. If its bucket has no leader it cannot be read, but the error names the problem.
 func (s *Source) readStatus(ctx context.Context) []Sample {
 	unreadable := []Sample{{Readable, 0, nil}}
 	if !inside.Host(s.node).Control.IsConnected() {
 		return unreadable
 	}
 	f, err := status.Read(ctx, status.Config{Node: s.node, Ask: vitalsTimeout})
-	switch {
-	case errors.Is(err, status.ErrNoQuorum):
-		noQuorum := &status.Fabric{Stalled: true, Problems: []status.Problem{{Code: status.CodeNATSNoQuorum, Severity: status.Critical}}}
-		return append(unreadable, problemSamples(noQuorum)...)
-	case err != nil:
+	if outage, ok := errors.AsType[*status.OutageError](err); ok {
+		return append(unreadable, problemSamples(&status.Fabric{Stalled: true, Problems: []status.Problem{outage.Problem}})...)
+	}
+	if err != nil {
 		return unreadable
 	}
 	return SamplesOf(f)

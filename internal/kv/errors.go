@@ -122,6 +122,7 @@ func (e *apiError) Error() string {
 
 // The JetStream error codes that this package handles.
 const (
+	codeAccountFull      = 10002
 	codeTemporarilyDown  = 10008
 	codeNoPeers          = 10005
 	codeInsufficient     = 10023
@@ -152,7 +153,7 @@ func (e *apiError) Is(target error) bool {
 		return target == ErrBusy
 	case codeStreamNotFound:
 		return target == ErrNoBucket
-	case codeInsufficient, codeStoreFailed:
+	case codeInsufficient, codeAccountFull, codeStoreFailed:
 		return target == ErrNoRoom
 	case codeTemporarilyDown, codeStreamOffline:
 		return target == ErrNoLeader

@@ -1,6 +1,7 @@
 package natstest
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -139,10 +140,10 @@ func (nd *node) writeConfig(routes []string, setup Setup) error {
 	conf := fmt.Sprintf(`server_name: %q
 listen: %q
 http: "127.0.0.1:%d"
-jetstream { store_dir: %q, max_memory_store: 256MB, max_file_store: 1GB, sync_interval: %s }
+jetstream { store_dir: %q, max_memory_store: 256MB, max_file_store: %s, sync_interval: %s }
 %s
 %s
-`, nd.name, nd.addr(), nd.monitor, filepath.ToSlash(nd.dir), sync, nd.clusterConfig(routes, setup), setup.Config)
+`, nd.name, nd.addr(), nd.monitor, filepath.ToSlash(nd.dir), cmp.Or(setup.MaxStore, "1GB"), sync, nd.clusterConfig(routes, setup), setup.Config)
 	return os.WriteFile(nd.conf, []byte(conf), 0o600)
 }
 

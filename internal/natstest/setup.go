@@ -23,6 +23,8 @@ type Setup struct {
 	SyncAlways bool
 	// Disk is called with the directory of each member before the directory is used.
 	Disk func(member int, dir string)
+	// MaxStore is each member's limit for file storage, such as "8MB". The default is 1GB.
+	MaxStore string
 	// Config is appended to each member's configuration.
 	Config string
 }

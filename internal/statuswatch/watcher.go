@@ -224,7 +224,7 @@ func (w *Watcher) publishOutage(err error) {
 	w.current.Update(func(s Snapshot) (Snapshot, bool) {
 		since := time.Now()
 		if s.Outage != nil {
-			if !errors.Is(err, status.ErrNoQuorum) {
+			if _, explained := errors.AsType[*status.OutageError](err); !explained {
 				return s, false
 			}
 			since = s.Outage.Since // the same outage, whose reason is now known

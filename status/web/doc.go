@@ -13,6 +13,7 @@
 //	/             the dashboard
 //	status.json   a status.Fabric; with ?at=2026-12-21T14:42:07Z, the state at that time
 //	status.txt    the same as plain text
+//	locks.json    a status.Locks that lists every lock
 //	events        the server-sent events that update the dashboard
 //
 // # Guarantees

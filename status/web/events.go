@@ -110,7 +110,7 @@ func (v *viewer) sendSnapshot(s statuswatch.Snapshot) error {
 	if s.Outage == nil {
 		return nil
 	}
-	return v.send("away", marshal(outageEvent{s.Outage.Since.UTC(), outageReason(s.Outage.Err), v.page.pid(), errors.Is(s.Outage.Err, status.ErrNoQuorum)}))
+	return v.send("away", marshal(outageEvent{s.Outage.Since.UTC(), outageReason(s.Outage.Err), v.page.pid(), outageProblem(s.Outage.Err)}))
 }
 
 // An outageEvent tells viewers since when the fabric cannot be read, and why.
@@ -118,8 +118,8 @@ type outageEvent struct {
 	Since  time.Time  `json:"since"`
 	Reason string     `json:"reason"`
 	PID    fabric.PID `json:"pid,omitempty"` // of the process that serves the page
-	// NoQuorum is set if the servers say that they have no leader.
-	NoQuorum bool `json:"no_quorum,omitempty"`
+	// Problem is set if the servers say why the fabric cannot be read.
+	Problem *status.Problem `json:"problem,omitempty"`
 }
 
 // pid returns the PID of the process that serves the page, if it has a node.
@@ -130,13 +130,21 @@ func (p *Page) pid() fabric.PID {
 	return ""
 }
 
+// outageProblem returns the problem that err names, or nil.
+func outageProblem(err error) *status.Problem {
+	if outage, ok := errors.AsType[*status.OutageError](err); ok {
+		return &outage.Problem
+	}
+	return nil
+}
+
 // outageReason describes why the fabric cannot be read, without revealing server names or addresses.
 func outageReason(err error) string {
 	switch {
 	case errors.Is(err, fabric.ErrDisconnected):
 		return "the connection to NATS was lost"
-	case errors.Is(err, status.ErrNoQuorum):
-		return status.ErrNoQuorum.Error()
+	case outageProblem(err) != nil:
+		return outageProblem(err).Text
 	case errors.Is(err, fabric.ErrConnClosed):
 		return "this process has left the fabric"
 	}

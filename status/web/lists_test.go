@@ -63,6 +63,7 @@ func TestPageOfManyObjects(t *testing.T) {
 	b.until("#leaders", "Show 8 more elections")
 	b.until("#groups", "Show 2 more groups")
 	b.until("#lock-totals", "1,000 in use")
+	b.until("#locks", "Show 992 more locks")
 	b.pictures("many")
 	for width, limit := range map[int]int{1280: 2000, 390: 3200} {
 		b.setViewport(width, 800, "light")
@@ -76,6 +77,10 @@ func TestPageOfManyObjects(t *testing.T) {
 	b.eval("document.querySelector('#jobs .more').click()")
 	b.hasChildren("jobs", 13)
 
+	b.eval("document.querySelector('#locks .more').click()")
+	b.hasChildren("locks", 1001)
+	b.eval("document.querySelector('#locks .more').click()")
+	b.hasChildren("locks", 9)
 	tracks, _ := strconv.Atoi(b.eval("document.getElementById('timeline').children.length"))
 	b.eval("document.querySelector('#timeline .more').click()")
 	b.hasChildren("timeline", tracks+2*12) // a label and a track for each further election
@@ -83,6 +88,7 @@ func TestPageOfManyObjects(t *testing.T) {
 	const sections = "'(' + [...document.querySelectorAll('section:not([hidden])')].length + ')'"
 	for _, tt := range []struct{ search, list, want string }{
 		{"EXPORT-199", "jobs", "export-199"},
+		{"order/0777", "locks", "order/0777"},
 		{"crawl-7", "groups", "crawl-7"},
 		{"service-19", "leaders", "service-19"},
 	} {
@@ -113,7 +119,7 @@ func TestPageWithoutAQuorum(t *testing.T) {
 	stop = c.s.Intercept(reads, func([]byte) []byte {
 		return []byte(`{"error":{"code":503,"err_code":10008,"description":"JetStream system temporarily unavailable"}}`)
 	})
-	b.until("#headline", "NATS has had no quorum")
+	b.until("#headline", "NATS has no quorum")
 	b.until("#problems", "Start the servers that are down")
 	stop()
 	b.until("#headline", "All is well")

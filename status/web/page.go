@@ -60,6 +60,7 @@ type Page struct {
 	policy string // for the header Content-Security-Policy
 
 	watcher *statuswatch.Watcher
+	locks   lockList
 
 	mu      sync.Mutex      // guards encoded
 	encoded encodedSnapshot // the latest snapshot that was sent to a viewer
@@ -154,6 +155,8 @@ func (p *Page) route(w http.ResponseWriter, r *http.Request) {
 		p.serveEvents(w, r)
 	case "status.json":
 		p.serveJSON(w, r)
+	case "locks.json":
+		p.serveLocks(w, r)
 	case "status.txt":
 		p.serveText(w, r)
 	default:

@@ -7,9 +7,10 @@ const maxListed = 40
 
 const state = {
   current: null, // the latest Fabric
-  outage: null, // { since, reason, pid, no_quorum } while the dashboard's server cannot reach NATS
+  outage: null, // { since, reason, pid, problem } while the dashboard's server cannot reach NATS
   disconnectedAt: null, // when the browser lost its connection to that server
   clockOffset: 0, // the server's clock minus the browser's
+  allLocks: null, // every lock, while the user searches or has expanded the locks; see refreshAllLocks
   history: { from: 0, recorded: true, events: [] },
 
   pastTime: null, // the past moment that is shown; null for the live view

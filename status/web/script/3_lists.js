@@ -17,13 +17,14 @@ function matching(items, textsOf) {
 const namesWithProblems = f => new Set(f.problems.flatMap(p => [p.pid, p.election, p.group, p.lock, ...p.also ?? []]))
 
 // shortList selects what a list shows. It keeps the items that match the search, puts those with the highest priority
-// first, and cuts the list off at its limit unless the user has expanded it. noun is the plural of what the list holds.
+// first, and cuts the list off at its limit unless the user has expanded it. noun is the plural of what the list holds,
+// and unlisted counts the items that are fetched only when the list is expanded.
 // It returns the items, and a button that expands or shortens the list, or null if the list is short anyway.
-function shortList(items, { noun, limit, textsOf, priority = () => 0 }) {
+function shortList(items, { noun, limit, textsOf, priority = () => 0, unlisted = 0 }) {
   const found = matching(items, textsOf).toSorted((a, b) => priority(b) - priority(a))
   if (found.length <= limit) return { shown: found, button: null }
   const expanded = state.expanded.has(noun)
-  const button = listButton(noun, expanded ? `Show fewer ${noun}` : `Show ${formatNumber(found.length - limit)} more ${noun}`)
+  const button = listButton(noun, expanded ? `Show fewer ${noun}` : `Show ${formatNumber(found.length + unlisted - limit)} more ${noun}`)
   return { shown: expanded ? found : found.slice(0, limit), button }
 }
 

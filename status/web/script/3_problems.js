@@ -41,9 +41,8 @@ function problemDetails(p) {
   return details
 }
 
-// outageTexts names a lost quorum. Otherwise it says which process cannot reach NATS, and what follows if the members cannot reach it either.
+// outageTexts says which process cannot reach NATS, and what follows if the members cannot reach it either.
 function outageTexts(f) {
-  if (state.outage.no_quorum) return ['NATS has had no quorum', 'No member can renew its lease. Start the servers that are down, because JetStream needs a majority.']
   const who = f?.members.some(m => m.pid === state.outage.pid) ? state.outage.pid : 'The dashboard’s server'
   const expiry = Date.parse(state.outage.since) + (f?.coordinator.lease_ms ?? 5000)
   const verb = serverNow() < expiry ? 'expire' : 'expired'
@@ -67,6 +66,8 @@ function liveHeadline(f, causes) {
 
 // headlineOf is liveHeadline, except while the data is stale or from the past. freshness is the text in the corner.
 function headlineOf(f, causes) {
+  const cause = !state.disconnectedAt && state.outage?.problem
+  if (cause) return { text: cause.text, style: 'is-away', details: problemDetails({ ...cause, consequences: [] }), listed: causes, freshness: `as of ${formatTime(f.time, true)}` }
   if (staleSince()) {
     const [text, note] = state.disconnectedAt ? ['The dashboard’s server has not responded', 'The fabric itself may be healthy.'] : outageTexts(f)
     const duration = ' for ' + formatDuration(serverNow() - staleSince())

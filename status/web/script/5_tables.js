@@ -73,10 +73,30 @@ const rowsOfConsumer = s => [
     k.failure ? ': ' : '', isolated(k.failure))),
 ]
 
+const allLocksInterval = 5e3
+let allLocksDueAt = 0
+
+// refreshAllLocks fetches the list of all locks while it is needed, because a snapshot has only the busiest.
+async function refreshAllLocks({ locks }) {
+  const partial = locks.names + (locks.uncounted ?? 0) > locks.busiest.length
+  if (!partial || state.pastTime || !searchWords().length && !state.expanded.has('locks')) {
+    state.allLocks = null
+    if (allLocksDueAt < Infinity) allLocksDueAt = 0
+    return
+  }
+  if (Date.now() < allLocksDueAt) return
+  allLocksDueAt = Infinity // until this request has ended
+  state.allLocks = await fetchJSON('locks.json') ?? state.allLocks
+  allLocksDueAt = Date.now() + allLocksInterval
+  scheduleRender()
+}
+
 function renderLocks(f) {
-  const { locks } = f, names = locks.names + (locks.uncounted ?? 0), troubled = namesWithProblems(f)
+  refreshAllLocks(f)
+  const locks = state.allLocks ?? f.locks, names = locks.names + (locks.uncounted ?? 0), troubled = namesWithProblems(f)
   const listed = shortList(locks.busiest, {
     noun: 'locks', limit: maxListedLocks, textsOf: l => [l.name, ...l.holders.map(h => h.pid), ...l.next], priority: l => troubled.has(l.name),
+    unlisted: searchWords().length ? 0 : names - locks.busiest.length,
   })
   const holder = h => [memberLabel(h.pid), h.revoked ? el('span', 'soft', 'revoked') : '']
   const row = l => keyed(el('tr', '',
@@ -87,7 +107,7 @@ function renderLocks(f) {
     td('wide', l.next.length ? memberLabel(l.next[0]) : '')), l.name)
   renderTable('locks', tableRows(listed, row))
   $('lock-totals').textContent = `${formatNumber(names)} in use, ${plural(locks.waiting, 'waiter')}` +
-    (names > locks.busiest.length ? `; the ${locks.busiest.length} busiest are listed` : '')
+    (names > locks.busiest.length ? `; the busiest are listed` : '')
 }
 
 const metaText = m => Object.entries(m.meta ?? {}).map(([key, value]) => `${key}=${value}`).join(' ')

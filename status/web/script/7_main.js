@@ -29,6 +29,7 @@ function render() {
 function renderWithoutData() {
   let headline = '', freshness = 'connecting'
   if (state.disconnectedAt) [headline, freshness] = ['The dashboard’s server does not respond', 'retrying']
+  else if (state.outage?.problem) [headline, freshness] = [state.outage.problem.text, 'retrying']
   else if (state.outage) [headline, freshness] = [`${outageTexts(null)[0]} for ${formatDuration(serverNow() - staleSince())}`, 'NATS is unreachable']
   $('headline').textContent = headline
   $('beat').textContent = freshness
@@ -43,7 +44,7 @@ async function loadPast() {
   if (loadingPast) return
   loadingPast = true
   while (state.pastTime) {
-    const at = state.pastTime, f = at < state.history.from ? null : await fetchPast(at)
+    const at = state.pastTime, f = at < state.history.from ? null : await fetchJSON('status.json?at=' + encodeURIComponent(new Date(at).toISOString()))
     state.pastUnknown = !f
     if (state.pastTime && f) state.pastFabric = f
     scheduleRender()
@@ -52,10 +53,10 @@ async function loadPast() {
   loadingPast = false
 }
 
-// fetchPast returns the Fabric at a time, or null if it is unavailable.
-async function fetchPast(at) {
+// fetchJSON returns the value at a path, or null if it is unavailable.
+async function fetchJSON(path) {
   try {
-    const response = await fetch('status.json?at=' + encodeURIComponent(new Date(at).toISOString()))
+    const response = await fetch(path)
     return response.ok ? await response.json() : null
   } catch {
     return null
