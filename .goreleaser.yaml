@@ -1,4 +1,4 @@
-# The archives of a release. .ci/release makes them, and checks that they have every file that their pages link to.
+# The archives and packages of a release. .ci/release makes them, and checks that the archives have every file that their pages link to.
 version: 2
 project_name: fabric-node
 before:
@@ -29,5 +29,29 @@ archives:
         dst: man/man1
       - src: build/completion/*
         dst: completion
+# The packages have no scripts, so installing one enables and starts nothing.
+nfpms:
+  - formats: [deb, rpm]
+    file_name_template: "{{ .ConventionalFileName }}"
+    description: |-
+      Leader election, jobs, locks and work sharing on NATS
+      fabric-node runs commands on one of many hosts, shows the state of a fabric, and includes a NATS server.
+    homepage: https://github.com/natsfabric/natsfabric
+    maintainer: The natsfabric maintainers
+    license: Apache-2.0
+    section: admin
+    priority: optional
+    bindir: /usr/bin
+    contents:
+      - {src: deploy/systemd/*.service, dst: /usr/lib/systemd/system}
+      - {dst: /etc/fabric, type: dir}
+      - {src: build/man1/*, dst: /usr/share/man/man1}
+      - {src: build/completion/fabric-node, dst: /usr/share/bash-completion/completions/fabric-node}
+      - {src: build/completion/fabric-node.fish, dst: /usr/share/fish/vendor_completions.d/fabric-node.fish}
+      - {src: build/completion/_fabric-node, dst: /usr/share/zsh/vendor-completions/_fabric-node, packager: deb}
+      - {src: build/completion/_fabric-node, dst: /usr/share/zsh/site-functions/_fabric-node, packager: rpm}
+      - {src: deploy/monitoring/*, dst: /usr/share/fabric-node/monitoring}
+      - {src: LICENSE, dst: /usr/share/doc/fabric-node/copyright, packager: deb}
+      - {src: LICENSE, dst: /usr/share/licenses/fabric-node/LICENSE, packager: rpm, type: license}
 checksum:
   name_template: checksums.txt

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"slices"
 	"strings"
@@ -19,16 +20,19 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
+// troubleLease replaces the shipped lease, so that each trouble takes seconds. A cluster needs the shipped one.
 const troubleLease = 4 * time.Second
 
-// A troubleFabric is a server with the fabric "shop", its processes, and the tools that an operator uses.
+// A troubleFabric is a server with the fabric "shop", its processes, and the tools that an operator uses. The processes
+// are started from the shipped files: web-1 from the unit of lead, web-2 and the dashboard from their manifests.
 type troubleFabric struct {
 	t            *testing.T
-	s            *natstest.Server
-	host         string          // the server's address
-	proxy        *natstest.Proxy // of web-1 to the server
+	s            *natstest.Server  // nil if there is a cluster
+	cluster      *natstest.Cluster // nil if there is one server
+	host         string            // the address of the first server
+	proxy        *natstest.Proxy   // of web-1 to the server
 	procs        map[string]*troubleProcess
-	page         string    // the address of the page
+	page         string    // the address of the page; empty while nothing serves it
 	login        string    // a context with the admin's password
 	otherServers string    // other servers that doctor is given, each behind a comma
 	cache        string    // the operator's cache directory
@@ -41,23 +45,75 @@ type troubleProcess struct {
 	at   string
 }
 
-func newTroubleFabric(t *testing.T, setup func(*troubleFabric, *server.Options)) *troubleFabric {
+func newTroubleFabric(t *testing.T, tr trouble) *troubleFabric {
 	n := &troubleFabric{t: t, cache: t.TempDir(), procs: map[string]*troubleProcess{}, login: tempFile(t, "admin.json", `{"user":"u","password":"p"}`)}
-	o := server.Options{StoreDir: t.TempDir(), JetStreamMaxStore: 1 << 30}
+	if tr.cluster {
+		n.cluster = natstest.StartProcesses(t, 3)
+		n.host = strings.TrimPrefix(n.cluster.URLs()[0], "nats://")
+	} else {
+		n.startServer(tr.setup)
+	}
+	n.proxy = natstest.NewProxy(t, n.host, 1)
+	n.startPod("web-2")
+	n.startLeader("web-1", map[string]string{"FABRIC_SERVER": "nats://" + n.proxy.Addr(), "NATS_USER": "w"})
+	n.startPage()
+	n.until("history", `web-1 leads billing`, n.history)
+	return n
+}
+
+func (n *troubleFabric) startServer(setup func(*troubleFabric, *server.Options)) {
+	o := server.Options{StoreDir: n.t.TempDir(), JetStreamMaxStore: 1 << 30}
 	if setup != nil {
 		setup(n, &o)
 	}
-	n.s = natstest.Start(t, func(to *server.Options) {
+	n.s = natstest.Start(n.t, func(to *server.Options) {
 		to.StoreDir, to.JetStreamMaxStore = o.StoreDir, o.JetStreamMaxStore
 		to.Users = []*server.User{{Username: "u", Password: "p"}, {Username: "w", Password: "p"}}
 	})
 	n.host = strings.TrimPrefix(n.s.URL(), "nats://")
+}
 
-	n.proxy = natstest.NewProxy(t, n.host, 1)
-	n.page = n.member("web-2", n.url("u"), "-n", "2")
-	n.member("web-1", "nats://w:p@"+n.proxy.Addr(), "-n", "2", "--elect", "billing")
-	n.until("history", `web-1 leads billing`, n.history)
-	return n
+// deployed prepares the process of a shipped file, on the machine or in the pod id. env has further settings of the operator.
+func (n *troubleFabric) deployed(file, id, instance string, env map[string]string) *proc {
+	d := deployment{id: id, instance: instance, program: []string{"sleep", "1000"}, env: map[string]string{
+		"FABRIC_SERVER": "nats://" + n.host, "FABRIC_CLUSTER": "shop", "NATS_USER": "u", "NATS_PASSWORD": "p",
+	}}
+	switch {
+	case file == cronUnit: // it has a longer lease of its own
+	case n.cluster == nil:
+		d.env["FABRIC_TTL"] = troubleLease.String()
+	case file != workerManifest: // the units have it as a comment
+		d.env["FABRIC_TTL"] = "15s"
+	}
+	maps.Copy(d.env, env)
+	return d.command(n.t, file)
+}
+
+// track starts a process, and returns the address of its page, if it has one.
+func (n *troubleFabric) track(name string, p *proc) (at string) {
+	n.t.Helper()
+	p.start()
+	if slices.Contains(p.Args, "--http") {
+		at = p.httpURL()
+	}
+	n.procs[name] = &troubleProcess{p, at, at}
+	return at
+}
+
+// startPod starts a pod with two workers of the group crawl.
+func (n *troubleFabric) startPod(name string) {
+	awaitStatusCode(n.t, n.track(name, n.deployed(workerManifest, name, "", nil))+"/readyz", 200)
+}
+
+// startLeader starts a candidate for billing.
+func (n *troubleFabric) startLeader(pid string, env map[string]string) {
+	env["FABRIC_ID"] = pid
+	n.track(pid, n.deployed(leadUnit, pid, "billing", env))
+}
+
+func (n *troubleFabric) startPage() {
+	n.page = n.track("web", n.deployed(webManifest, "web", "", nil))
+	awaitStatusCode(n.t, n.page+"/readyz", 200)
 }
 
 func (n *troubleFabric) url(user string) string { return "nats://" + user + ":p@" + n.host }
@@ -79,18 +135,18 @@ func (n *troubleFabric) operatorCommand(args ...string) *proc {
 	return p
 }
 
-// start starts a process, and returns the address of its page.
+// start starts a process for which nothing is shipped, and returns the address of its page.
 func (n *troubleFabric) start(name, verb string, rest ...string) string {
 	n.t.Helper()
-	p := command(n.t, append([]string{verb, "-k", "shop", "--http", "127.0.0.1:0", "--ttl", troubleLease.String()}, rest...)...).start()
-	at := p.httpURL()
-	n.procs[name] = &troubleProcess{p, at, at}
-	return at
+	return n.track(name, command(n.t, append([]string{verb, "-k", "shop", "--http", "127.0.0.1:0", "--ttl", troubleLease.String()}, rest...)...))
 }
 
+// member starts the unit of a member, with further flags.
 func (n *troubleFabric) member(pid, url string, rest ...string) string {
 	n.t.Helper()
-	at := n.start(pid, "run", append([]string{"-i", pid, "-s", url}, rest...)...)
+	p := n.deployed(memberUnit, pid, "", map[string]string{"FABRIC_SERVER": url})
+	p.Args = append(p.Args, rest...)
+	at := n.track(pid, p)
 	awaitStatusCode(n.t, at+"/readyz", 200)
 	return at
 }
@@ -108,7 +164,9 @@ func (n *troubleFabric) end() {
 	for _, p := range n.procs {
 		p.kill()
 	}
-	n.s.Stop()
+	if n.s != nil {
+		n.s.Stop()
+	}
 }
 
 // startClockSkewProxy starts a proxy that moves the times in the server's replies back by a year, and
@@ -155,7 +213,10 @@ func problemLine(data string) string {
 }
 
 func (n *troubleFabric) status() string {
-	code, out, _ := runCLI(n.t, n.args("status", "-o", "json")...)
+	code, out, errs := runCLI(n.t, n.args("status", "-o", "json")...)
+	if strings.Contains(out+errs, "NATS has no quorum") {
+		return "no quorum"
+	}
 	if code == 3 {
 		return "away"
 	}
@@ -221,6 +282,9 @@ func (n *troubleFabric) compareMembers() string {
 
 func (n *troubleFabric) pageData() string {
 	_, text := get(n.t, n.page+"/status.json")
+	if strings.Contains(text, "NATS has no quorum") {
+		return "no quorum"
+	}
 	if strings.Contains(text, "the connection to NATS was lost") {
 		return "away"
 	}

@@ -42,7 +42,7 @@ var jobTroubles = []trouble{{
 
 // followSchedule starts a host of the job nightly, and waits until the fabric shows its time zone.
 func (n *troubleFabric) followSchedule(pid, zone string) *proc {
-	p := command(n.t, n.args("cron", "-i", pid, "--timezone", zone, "@yearly", "nightly", "--", "true")...).start()
+	p := n.deployed(cronUnit, pid, "nightly", map[string]string{"FABRIC_ID": pid, "SCHEDULE": "@yearly", "TIMEZONE": zone}).start()
 	untilPrinted(n.t, "Time zone: "+zone, n.args("job", "show", "nightly")...)
 	return p
 }

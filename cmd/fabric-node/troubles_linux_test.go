@@ -21,14 +21,15 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// A trouble is a fault in a fabric in which web-1 leads billing, and web-1 and web-2 share the group default.
+// A trouble is a fault in a fabric in which web-1 leads billing, and web-2 has the two indices of the group crawl.
 type trouble struct {
-	name  string
-	inCI  bool // it runs in CI, and not only in the nightly tests
-	setup func(n *troubleFabric, o *server.Options)
-	begin func(n *troubleFabric) (fix func()) // fix does what an operator does by hand; it may be nil
+	name    string
+	inCI    bool // it runs in CI, and not only in the nightly tests
+	cluster bool // there are three servers instead of one
+	setup   func(n *troubleFabric, o *server.Options)
+	begin   func(n *troubleFabric) (fix func()) // fix does what an operator does by hand; it may be nil
 
-	problems string // matches all problems of status and of the page, as problemLine has them; "away" if nothing can be read
+	problems string // matches all problems of status and of the page, as problemLine has them; "away" or "no quorum" if nothing can be read
 	doctor   int    // its exit code
 	finding  string // matches its output; default: the first cause
 	alerts   string // those that fire after ten minutes, as nameAlerts names them
@@ -72,17 +73,16 @@ var troubles = slices.Concat([]trouble{{
 }, {
 	name:     "leader that is cut off",
 	begin:    func(n *troubleFabric) func() { n.proxy.Cut(); return n.proxy.Heal },
-	problems: `^web-1 failed [^>]*` + orphaned, doctor: 2, alerts: "member_hung no_leader NotConnected",
+	problems: `^web-1 failed [^>]*` + orphaned, doctor: 2, alerts: "member_hung no_leader",
 	history: `(?s)web-1 had no lease for \d+ \w+: no connection to NATS.*billing has no leader.*web-1 leads billing, term 2`,
 }, {
 	name: "all killed",
 	begin: func(n *troubleFabric) func() {
-		n.page = n.start("web", "web", "-s", n.url("u"))
 		n.signal("web-1", syscall.SIGKILL)
 		n.signal("web-2", syscall.SIGKILL)
 		return nil
 	},
-	problems: `^the fabric has no members left > billing has had no leader .* > 4 of the 4 indices .* > web-\d failed .* > web-\d failed `, doctor: 2,
+	problems: `^the fabric has no members left > billing has had no leader .* > 2 of the 2 indices .* > web-\d failed .* > web-\d failed `, doctor: 2,
 	alerts: "group_unassigned member_failed no_leader no_members", history: `billing has no leader: web-1 failed`, advised: true,
 }, {
 	name: "server away", inCI: true,
@@ -107,23 +107,44 @@ var troubles = slices.Concat([]trouble{{
 		natstest.Check(n.t, natstest.Dial(n.t, n.url("u")).Publish("$KV.fab_shop_production.filler", make([]byte, 64<<10)))
 		return func() { os.Remove(filler); n.s.Restart() }
 	},
-	problems: `^NATS does not accept writes: its disk is full or faulty > 2 members have had no lease for \w+ > billing has no leader > 4 of the 4 indices`,
+	problems: `^NATS does not accept writes: its disk is full or faulty > 2 members have had no lease for \w+ > billing has no leader > 2 of the 2 indices`,
 	doctor:   2, finding: `critical +fabric +NATS does not accept writes: its disk is full.*\n((ok|critical|warning +[^m ]| ).*\n)*$`, // and no warning about members
 	alerts: "nats_writes_hang", history: `(?s)2 members had no lease for .*full disk\nbilling has no leader: the lease of web-1 expired`,
 }, {
-	name:  "storage limit",
-	setup: func(_ *troubleFabric, o *server.Options) { o.JetStreamMaxStore = 8 << 20 },
-	begin: func(n *troubleFabric) func() {
-		js := n.stream("other")
-		for _, size := range []int{500_000, 5000, 50} {
-			for err := error(nil); err == nil; {
-				_, err = js.Publish(n.t.Context(), "other.x", make([]byte, size))
-			}
-		}
-		return func() { js.DeleteStream(n.t.Context(), "other") }
-	},
+	name: "storage limit", inCI: true,
+	setup:    func(_ *troubleFabric, o *server.Options) { o.JetStreamMaxStore = 8 << 20 },
+	begin:    func(n *troubleFabric) func() { return fillStorage(n.t, n.jetStream(), 1) },
 	problems: `^NATS does not accept writes: JetStream has reached a storage limit > 2 members`, doctor: 2, alerts: "nats_storage_full",
 	history: `2 members had no lease for .*a storage limit\nbilling has no leader`,
+}, {
+	name: "two of three servers down", inCI: true, cluster: true,
+	begin: func(n *troubleFabric) func() {
+		n.cluster.Kill(1)
+		n.cluster.Kill(2)
+		return func() { n.cluster.Start(1); n.cluster.Start(2) }
+	},
+	problems: "no quorum", doctor: 2, finding: `critical`, alerts: "nats_no_quorum",
+	history: `(?s)2 members had no lease for .*web-1 leads billing, term 2`,
+}, {
+	name: "only reporter killed", inCI: true,
+	begin: func(n *troubleFabric) func() {
+		n.stopProcess("web-2") // as a fleet of units, which serve no metrics
+		n.signal("web", syscall.SIGKILL)
+		n.page = ""
+		return func() { n.startPage(); n.alerts("") }
+	},
+	problems: `^$`, finding: "no problem", alerts: "NobodyReports", leader: "web-1",
+}, {
+	name: "no coordinator", inCI: true,
+	begin: func(n *troubleFabric) func() {
+		n.member("web-3", n.url("u"), "--role", "member")
+		for _, name := range []string{"web-1", "web-2"} {
+			n.signal(name, syscall.SIGTERM)
+			n.procs[name].code()
+		}
+		return func() { n.member("web-4", n.url("u")) }
+	},
+	problems: `^the list of members is not being updated`, doctor: 2, alerts: "no_coordinator", history: "web-4 joined",
 }, {
 	name: "no permission",
 	begin: func(n *troubleFabric) func() {
@@ -143,7 +164,8 @@ var troubles = slices.Concat([]trouble{{
 	name: "two fabrics of one name",
 	begin: func(n *troubleFabric) func() {
 		other := natstest.Start(n.t).URL()
-		n.member("web-3", other, "--elect", "billing")
+		n.member("web-3", other, "--elect", "reports")
+		n.member("web-4", n.url("u"), "--elect", "reports")
 		n.otherServers = "," + other
 		return nil
 	},
@@ -186,11 +208,11 @@ var troubles = slices.Concat([]trouble{{
 }, {
 	name: "index without a worker",
 	begin: func(n *troubleFabric) func() {
-		n.start("look", "balance", "-i", "look", "-s", n.url("u"))
+		n.start("look", "balance", "-p", "crawl", "-i", "look", "-s", n.url("u"))
 		n.until("balance", `holds indices without a worker`, n.procs["look"].log.String)
 		return func() { n.stopProcess("look") }
 	},
-	problems: `^look holds 1 index of default, but runs no worker$`, doctor: 1, alerts: "group_member_idle", history: `look joined`, leader: "web-1",
+	problems: `^look holds 1 index of crawl, but runs no worker$`, doctor: 1, alerts: "group_member_idle", history: `look joined`, leader: "web-1",
 }, {
 	name: "dead letter",
 	begin: func(n *troubleFabric) func() {
@@ -272,9 +294,12 @@ func TestTroubles(t *testing.T) {
 				t.Parallel()
 				turns <- struct{}{}
 				defer func() { <-turns }()
-				n := newTroubleFabric(t, tr.setup)
+				n := newTroubleFabric(t, tr)
 				moment := n.exercise(tr)
 				n.end()
+				if tr.cluster { // a bubble has only one server
+					return
+				}
 				store := filepath.Join(dir, fmt.Sprint(i))
 				natstest.Check(t, os.CopyFS(store, os.DirFS(n.s.StoreDir())))
 				stores[i] = kept{store, moment}
@@ -304,11 +329,16 @@ func (n *troubleFabric) exercise(tr trouble) (moment time.Time) {
 	began := time.Now()
 	n.until("status", tr.problems, n.status)
 	first := time.Since(began)
-	n.until("the page", tr.problems, n.pageData)
+	if n.page != "" {
+		n.until("the page", tr.problems, n.pageData)
+	}
 	n.t.Logf("status says so after %.1f s, and the page after %.1f s, with a lease of %v", first.Seconds(), time.Since(began).Seconds(), troubleLease)
-	if tr.problems == "away" {
+	switch tr.problems {
+	case "away":
 		time.Sleep(troubleLease) // nothing can be asked whether the leases have run out
-	} else {
+	case "no quorum":
+		n.until("the metrics", `lease_remaining_seconds\S+ 0\n`, func() string { _, text := get(n.t, n.procs["web-2"].http+"/metrics"); return text })
+	default:
 		n.until("leader", "^"+tr.leader+`\n?$`, func() string { _, out, _ := runCLI(n.t, n.args("leader", "billing")...); return out })
 		n.until("members, beside status", `^the same$`, n.compareMembers)
 	}
@@ -348,9 +378,3 @@ func leaderOfBilling(f *status.Fabric) string {
 }
 
 func (n *troubleFabric) jetStream() jetstream.JetStream { return jetStreamAt(n.t, n.url("u")) }
-
-func (n *troubleFabric) stream(name string) jetstream.JetStream {
-	js := n.jetStream()
-	natstest.CreateStream(n.t, js, jetstream.StreamConfig{Name: name, Subjects: []string{name + ".>"}})
-	return js
-}

@@ -12,9 +12,10 @@ spec:
     matchLabels: {app.kubernetes.io/name: crawl}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: crawl}
+      labels: {app.kubernetes.io/name: crawl, natsfabric/scrape: "true"}
     spec:
       automountServiceAccountToken: false
+      # The workers get 20 s of this to finish. If you give them more with --grace, raise this too.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -30,10 +31,15 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: FABRIC_SERVER
               value: nats://nats:4222
+            # This lease outlasts the crash of one server of a NATS cluster. If the fabric already exists on a single
+            # server, allow it first: fabric-node fabric edit -k shop --lease 15s
+            - name: FABRIC_TTL
+              value: 15s
           envFrom:
             - secretRef: {name: nats-login}  # NATS_USER and NATS_PASSWORD
           ports:
             - {name: http, containerPort: 8223}
+          # While NATS is unreachable the pod waits for it, alive but not ready.
           startupProbe:
             httpGet: {path: /livez, port: 8223}
             periodSeconds: 2
@@ -50,3 +56,9 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        # The root file system is read-only, and the checkpoint of a job is a temporary file.
+        - name: tmp
+          emptyDir: {sizeLimit: 64Mi}

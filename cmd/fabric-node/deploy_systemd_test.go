@@ -1,0 +1,60 @@
+//go:build unix
+
+package main
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// systemd has nothing to say about the units. It reports an unknown setting only as a warning, so any output fails the test.
+func TestUnitsPassSystemdAnalyze(t *testing.T) {
+	natstest.Slow(t)
+	analyze := natstest.Program(t, "systemd-analyze", "install systemd")
+	dir, args := t.TempDir(), []string{"verify", "--man=no", "--recursive-errors=no"}
+	program := natstest.Must(exec.LookPath("fabric-node"))(t)
+	for _, path := range natstest.Must(filepath.Glob(filepath.Join(deployDir, "systemd", "*")))(t) {
+		// systemd looks for a program only in the system's directories.
+		text := strings.ReplaceAll(string(must(os.ReadFile(path))), "ExecStart=fabric-node", "ExecStart="+program)
+		unit := filepath.Join(dir, strings.Replace(filepath.Base(path), "@", "@billing", 1))
+		natstest.Check(t, os.WriteFile(unit, []byte(text), 0o644))
+		args = append(args, unit)
+	}
+	if out, err := exec.Command(analyze, args...).CombinedOutput(); err != nil || len(out) > 0 {
+		t.Errorf("systemd-analyze %q: %v\n%s", args, err, out)
+	}
+}
+
+// SIGHUP stops a wrapper with a status that systemd counts as a success.
+func TestUnitsRestartAfterSIGHUP(t *testing.T) {
+	for _, unit := range []string{leadUnit, cronUnit, memberUnit, webUnit} {
+		contains(t, unit, readDeployFile(t, unit), "\nRestart=always\n")
+	}
+}
+
+// A supervisor leaves the stopping of the user's program to fabric-node, and waits for longer than that takes.
+func TestDeployedStopTimeouts(t *testing.T) {
+	timeout := regexp.MustCompile(`(?:TimeoutStopSec=|terminationGracePeriodSeconds: )(\d+)(min)?`)
+	for _, file := range []string{leadUnit, cronUnit, workerManifest, cronJobManifest} {
+		text := readDeployFile(t, file)
+		m := timeout.FindStringSubmatch(text)
+		if m == nil {
+			t.Fatalf("%s has no stop timeout", file)
+		}
+		got := must(time.ParseDuration(m[1] + map[string]string{"": "s", "min": "m"}[m[2]]))
+		if want := process.DefaultFinishTimeout + 5*time.Second; got < want {
+			t.Errorf("%s waits %v for a stop, want at least %v", file, got, want)
+		}
+		if strings.HasSuffix(file, ".service") {
+			contains(t, file, text, "\nKillMode=mixed\n")
+		}
+	}
+}

@@ -1,0 +1,53 @@
+# A job that runs once a day, even if Kubernetes starts it twice, or in several clusters.
+# If a pod is evicted, the next one resumes the run and finds its checkpoint in the file $FABRIC_NOTE.
+# Use your own image, with fabric-node copied into it: see deploy/Dockerfile.
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: invoices
+  labels: {app.kubernetes.io/name: invoices}
+spec:
+  schedule: "0 3 * * *"
+  timeZone: Etc/UTC
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      template:
+        metadata:
+          labels: {app.kubernetes.io/name: invoices}
+        spec:
+          restartPolicy: Never
+          automountServiceAccountToken: false
+          terminationGracePeriodSeconds: 30
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65532
+            seccompProfile: {type: RuntimeDefault}
+          containers:
+            - name: job
+              image: registry.example.com/invoices:1
+              command: ["/usr/local/bin/fabric-node"]
+              # Without --require-success, the retry after a failed run would have nothing to do, and the Job would succeed.
+              # FABRIC_TTL is not set: the default lease of a job is longer, so that a run survives a minute without NATS.
+              args: ["lead", "-k", "shop", "--once", "12h", "--require-success", "invoices", "--", "/app/invoices"]
+              env:
+                - name: FABRIC_ID
+                  valueFrom: {fieldRef: {fieldPath: metadata.name}}
+                - name: FABRIC_SERVER
+                  value: nats://nats:4222
+              envFrom:
+                - secretRef: {name: nats-login}  # NATS_USER and NATS_PASSWORD
+              resources:
+                requests: {cpu: 50m, memory: 64Mi}
+                limits: {memory: 512Mi}
+              securityContext:
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: {drop: [ALL]}
+              volumeMounts:
+                - {name: tmp, mountPath: /tmp}
+          volumes:
+            # The root file system is read-only, and the checkpoint is a temporary file.
+            - name: tmp
+              emptyDir: {sizeLimit: 64Mi}

@@ -1,0 +1,13 @@
+# Name your images below, remove the resources that you don't need, and run:
+#   kubectl create secret generic nats-login --from-env-file login.env  # with NATS_USER and NATS_PASSWORD
+#   kubectl apply -k deploy/kubernetes
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - deployment.yaml
+  - cronjob.yaml
+  - web.yaml
+images:
+  - {name: registry.example.com/crawl, newName: registry.example.com/crawl, newTag: "1"}
+  - {name: registry.example.com/invoices, newName: registry.example.com/invoices, newTag: "1"}
+  - {name: registry.example.com/fabric-node, newName: registry.example.com/fabric-node, newTag: "1"}
