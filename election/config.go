@@ -56,12 +56,45 @@ type Config struct {
 	// [DefaultMaxLate].
 	MaxLate time.Duration
 
+	// Overlap says what [Election.Each] does about a scheduled time that passes during a run. The default is
+	// [OverlapQueue].
+	Overlap Overlap
+
+	// Attempts is how often the job of [Election.Once] or [Election.Each] may fail in one run. The default is 1, so a
+	// failed run is not retried. A retry gets the run's steps and checkpoints, and goes to another process if one is
+	// waiting. There are no more retries once the job's next time has come, or its period is over. Manual and canceled
+	// runs are not retried. Crashes do not count, because they have their own limit, [MaxAttempts].
+	//
+	// Give all processes of a job the same value. One whose own limit is reached leaves the retry to the others.
+	Attempts int
+
+	// Backoff is the delay before the first retry of a failed run. Each further delay is twice as long, up to MaxBackoff.
+	// The process that failed waits a second longer, so that another one comes first.
+	//
+	// The defaults are [DefaultBackoff] and [DefaultMaxBackoff]. If only one field is set, the default of the other
+	// is adjusted so that Backoff does not exceed MaxBackoff.
+	Backoff, MaxBackoff time.Duration
+
 	// Logger receives state changes, and errors that no call returns. The default is the node's Logger.
 	Logger *slog.Logger
 }
 
-// DefaultMaxLate is the default of Config.MaxLate.
-const DefaultMaxLate = time.Hour
+// The defaults of Config.MaxLate, Config.Backoff and Config.MaxBackoff.
+const (
+	DefaultMaxLate    = time.Hour
+	DefaultBackoff    = 10 * time.Second
+	DefaultMaxBackoff = 10 * time.Minute
+)
+
+// An Overlap says what happens if a job is due while it is still running. It never runs twice at once.
+type Overlap uint8
+
+const (
+	// OverlapQueue runs the job once more afterwards, for all times that have passed during the run.
+	OverlapQueue Overlap = iota
+	// OverlapSkip leaves those times out, and records that in [Run].Skipped.
+	OverlapSkip
+)
 
 // A Failover says what a candidate accepts as proof that the leader has crashed.
 type Failover uint8
@@ -98,6 +131,18 @@ func (c Config) withDefaults(lease time.Duration) (Config, error) {
 	if c.MaxLate < 0 {
 		return c, &ConfigError{"MaxLate", fmt.Sprintf("%v is negative", c.MaxLate)}
 	}
+	switch {
+	case c.Overlap > OverlapSkip:
+		return c, &ConfigError{"Overlap", fmt.Sprintf("%d is neither OverlapQueue nor OverlapSkip", c.Overlap)}
+	case c.Attempts < 0:
+		return c, &ConfigError{"Attempts", fmt.Sprintf("%d is negative", c.Attempts)}
+	case c.Backoff < 0:
+		return c, &ConfigError{"Backoff", fmt.Sprintf("%v is negative", c.Backoff)}
+	case c.MaxBackoff != 0 && c.MaxBackoff < c.Backoff:
+		return c, &ConfigError{"MaxBackoff", fmt.Sprintf("%v is less than the first backoff, %v", c.MaxBackoff, c.Backoff)}
+	}
 	c.MaxLate = cmp.Or(c.MaxLate, DefaultMaxLate)
+	c.MaxBackoff = cmp.Or(c.MaxBackoff, max(DefaultMaxBackoff, c.Backoff))
+	c.Backoff = cmp.Or(c.Backoff, min(DefaultBackoff, c.MaxBackoff))
 	return c, nil
 }

@@ -44,7 +44,7 @@
 //
 // A job is work that one process does once per period or at each time of a schedule. The leader stores each
 // [Run]. With [Step] and [Term.Note], the next process resumes a job where a crashed one stopped. Package
-// status lists all jobs.
+// status lists all jobs. Config.Attempts retries a failed run, and [Election.PauseJob] keeps a job from starting.
 //
 // For a job, join with fabric.Config.Guest and a Lease of [JobLease]. A running job then survives a minute
 // without NATS, and each run adds only one line to the history. The fabric does not have to allow a guest's

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/lease"
@@ -48,6 +49,8 @@ var (
 	ErrNameTaken = errors.New("election: another job has this name")
 	// ErrCanceled is the cause of a term's end after [Election.AskCancel].
 	ErrCanceled = errors.New("election: run canceled")
+	// ErrPaused means that a job was not started because it is paused. See [PausedError].
+	ErrPaused = errors.New("election: job is paused")
 	// ErrNotRunning means that a job has no run in progress.
 	ErrNotRunning = errors.New("election: job is not running")
 	// ErrNoElection means that the election has never had a leader, or was deleted.
@@ -93,6 +96,22 @@ func (e *InUseError) Error() string {
 }
 
 func (e *InUseError) Unwrap() error { return ErrInUse }
+
+// A PausedError describes the pause that keeps a job from starting. It wraps [ErrPaused].
+type PausedError struct {
+	Election string
+	Pause    JobPause
+}
+
+func (e *PausedError) Error() string {
+	text := fmt.Sprintf("job %s has been paused since %s", e.Election, e.Pause.Since.Format(time.RFC3339))
+	if e.Pause.Reason != "" {
+		text += fmt.Sprintf(": %q", e.Pause.Reason)
+	}
+	return text
+}
+
+func (e *PausedError) Unwrap() error { return ErrPaused }
 
 // publicError converts an internal error to the public one, and adds the election's name.
 func (e *Election) publicError(err error) error {

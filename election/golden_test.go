@@ -40,6 +40,16 @@ func TestGoldenLevel4Messages(t *testing.T) {
 	g.JSON("job", natstest.Must(json.Marshal(jobRecord{Job: Job{Schedule: schedule, Runs: []Run{}}, Inherited: at}))(t))
 }
 
+// The fields that level 5 has added to a run and to the report in a claim are encoded as the golden file says.
+func TestGoldenLevel5Runs(t *testing.T) {
+	g := natstest.OpenGolden(t, "level5/job.txt")
+	at := time.Date(2027, 3, 1, 3, 0, 0, 0, time.UTC)
+	checkGolden(t, g, "run", Run{PID: "a", Began: at, Attempt: 1, Retry: 1, RetryAt: at.Add(time.Hour), Skipped: at.Add(time.Minute), LeftoversKilled: true})
+	checkGolden(t, g, "retry-report", lease.JobReport{By: "a", Result: "failed", RetryInMS: 10000})
+	checkGolden(t, g, "skip-report", lease.JobReport{By: "a", Skipped: true})
+	g.Bytes("resumed-signal", []byte(resumedSignal))
+}
+
 // checkGolden checks that record is encoded and decoded as the golden file says.
 func checkGolden[R comparable](t *testing.T, g *natstest.Golden, name string, record R) {
 	t.Helper()

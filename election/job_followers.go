@@ -14,6 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/wake"
 )
@@ -45,27 +46,28 @@ func scheduleID(s Schedule) string {
 
 // A followerWriter keeps this process's follower record of one job up to date. One goroutine at a time uses it.
 type followerWriter struct {
-	e         *Election
-	record    electionrecord.FollowerRecord // Inc is that of the last successful write
-	announced wake.Signal                   // set after each write in the background
+	e       *Election
+	record  electionrecord.FollowerRecord
+	hold    *lease.Hold // under which the last successful write was made
+	recheck wake.Signal // set when the record has been written under a new hold
 }
 
 // announceFollower stores that this process follows the schedule id, until stop is called. The first write comes before
 // the return, so that other followers already see this one when it makes its schedule the job's. If a write fails, the
-// job runs all the same, and the write is retried in the background. announced receives a value after each later write, such
-// as the one that follows an outage.
-func (e *Election) announceFollower(ctx context.Context, id string) (announced <-chan struct{}, stop func()) {
+// job runs all the same, and the write is retried in the background. recheck is set when the process has regained its
+// lease, because another schedule may have taken effect meanwhile.
+func (e *Election) announceFollower(ctx context.Context, id string, recheck wake.Signal) (stop func()) {
 	if !e.host.Session.Candidate() {
-		return nil, func() {}
+		return func() {}
 	}
 	pid := e.host.Session.PID()
-	w := &followerWriter{e, electionrecord.FollowerRecord{Key: bucketkey.JobFollower(pid, e.cfg.Name), PID: pid, Job: e.cfg.Name, Schedule: id}, wake.NewSignal()}
+	w := &followerWriter{e: e, recheck: recheck, record: electionrecord.FollowerRecord{Key: bucketkey.JobFollower(pid, e.cfg.Name), PID: pid, Job: e.cfg.Name, Schedule: id}}
 	w.record.Host, _ = os.Hostname() // empty if it is unknown
 	stored := w.refresh(ctx)
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { w.run(ctx, stored) })
-	return w.announced, func() {
+	return func() {
 		cancel()
 		wg.Wait()
 		if e.host.Session.Leaving().Err() == nil && e.host.Control.IsConnected() { // otherwise the lease tells that it has gone
@@ -75,13 +77,13 @@ func (e *Election) announceFollower(ctx context.Context, id string) (announced <
 	}
 }
 
-// run rewrites the record before it expires, and at once when the node has a new incarnation. stored says whether the
+// run rewrites the record before it expires, and at once when the node has regained its lease. stored says whether the
 // last write succeeded.
 func (w *followerWriter) run(ctx context.Context, stored bool) {
 	for {
 		if stored {
 			wait, cancel := context.WithTimeout(ctx, electionrecord.FollowerRefreshInterval)
-			w.awaitNewIncarnation(wait)
+			w.awaitNewHold(wait)
 			cancel()
 		} else {
 			_ = pause.For(ctx, followerRetryDelay)
@@ -89,18 +91,19 @@ func (w *followerWriter) run(ctx context.Context, stored bool) {
 		if ctx.Err() != nil {
 			return
 		}
+		before := w.hold
 		stored = w.refresh(ctx)
-		if stored {
-			w.announced.Set()
+		if w.hold != before {
+			w.recheck.Set()
 		}
 	}
 }
 
-// awaitNewIncarnation returns when the node has an incarnation that the stored record does not name, or when ctx is done.
-func (w *followerWriter) awaitNewIncarnation(ctx context.Context) {
+// awaitNewHold returns when the node has lost its lease since the last write and holds one again, or when ctx is done.
+func (w *followerWriter) awaitNewHold(ctx context.Context) {
 	for ctx.Err() == nil {
 		state, changed := w.e.host.Session.State()
-		if inc := incarnation(state); inc != 0 && inc != w.record.Inc {
+		if state.Hold != nil && state.Hold != w.hold {
 			return
 		}
 		select {
@@ -148,7 +151,7 @@ func (w *followerWriter) write(ctx context.Context) error {
 	if _, err := bucket.Put(ctx, kv.Write{Key: record.Key, Value: value, GuardRev: previous.Rev, TTL: electionrecord.FollowerTTL}); err != nil {
 		return err
 	}
-	w.record = record
+	w.record, w.hold = record, hold
 	return nil
 }
 

@@ -26,9 +26,13 @@ import (
 //   - If the job of 03:00 was once called at 09:00, a period above 12 hours still counts from 03:00.
 //
 // If f returns nil, the job counts as done, even if its context was canceled. If f fails before its context
-// is canceled, the job is not retried either, unless the error wraps [ErrNotBegun]. When its context is
-// canceled, f must stop, and return an error if its work is unfinished. Another process then resumes the
-// job: see [Step].
+// is canceled, the job is not retried either, unless the error wraps [ErrNotBegun] or Config.Attempts allows
+// it. When its context is canceled, f must stop, and return an error if its work is unfinished. Another
+// process then resumes the job: see [Step].
+//
+// With Config.Attempts, Once also waits through the backoffs, and returns the last attempt. The error is f's
+// only if this process did that attempt, so check [Run.Result]. If the job is paused, the error is a
+// [*PausedError], and the run is zero unless the period has had one.
 //
 // If NATS is unavailable when f returns, Once retries storing the result for up to an hour. Even if ctx is
 // done, it retries for one lease, and at least 15 s.
@@ -44,62 +48,128 @@ func (e *Election) Once(ctx context.Context, period time.Duration, f func(contex
 // because the program had to wait for NATS. The period counts from due, so that a late run does not
 // suppress the next one.
 func (e *Election) OnceAt(ctx context.Context, due time.Time, period time.Duration, f func(context.Context, *Term) error) (Run, error) {
+	c := &onceCall{e: e, due: due, period: period, f: f}
+	err := c.runOrWait(ctx)
+	for err == errRetryPlanned {
+		err = c.awaitRetry(ctx)
+		if err == nil {
+			err = c.runOrWait(ctx)
+		}
+	}
+	c.run.wait = 0
+	switch {
+	case c.mine != nil && c.run.isSameRun(*c.mine):
+		return c.run, c.result // err lacks the result if the term ended before f returned
+	case errors.Is(err, errNothingDue):
+		return c.run, nil
+	}
+	return c.run, err
+}
+
+// errRetryPlanned ends a campaign, because the last run has failed and its retry is not due yet.
+var errRetryPlanned = errors.New("election: a retry is planned")
+
+// A onceCall is the state of one call of OnceAt.
+type onceCall struct {
+	e      *Election
+	due    time.Time
+	period time.Duration
+	f      func(context.Context, *Term) error
+
+	run    Run   // the run of the period, as this call saw it last
+	mine   *Run  // the last run of this call, once its result is stored
+	result error // what f returned in that run
+}
+
+// runOrWait runs the job if it is due, or waits while another process runs it. It returns errRetryPlanned if the call
+// should do that again after awaitRetry.
+func (c *onceCall) runOrWait(ctx context.Context) error {
+	e := c.e
 	wait, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	stop := e.startPeriodTimeout(wait, period, due, end)
+	stop := e.limitWait(wait, c.period, c.due, end)
 	defer func() { stop() }()
-	var run Run
-	var mine *Run    // this process's run, once its result is stored
-	var result error // what f returned in that run
 	policy := e.jobLeasePolicy(func() time.Duration {
-		last, done := e.peekDone(wait, due, period)
-		if !done {
+		last, reason := e.peekPeriod(wait, c.due, c.period)
+		if reason == nil {
 			return 0
 		}
-		run = last
-		end(errNothingDue)
+		c.see(last)
+		end(reason)
 		return clockCheckInterval
 	})
-	err := e.leadWithPolicy(wait, policy, func(ctx context.Context, t *Term) (err error) {
+	retry := false
+	err := e.leadWithPolicy(wait, policy, func(ctx context.Context, t *Term) error {
 		stop()
-		defer func() { stop = e.startPeriodTimeout(wait, period, time.Now(), end) }() // if the term is lost, Once waits again
-		var begun bool
-		if run, begun, err = t.beginRun(ctx, runRequest{function: funcName(f), decide: periodicDueFunc(due, period), calledAt: due}); err != nil || !begun {
+		defer func() { stop = e.limitWait(wait, c.period, time.Now(), end) }() // if the term is lost, Once waits again
+		run, begun, err := t.beginRun(ctx, runRequest{function: funcName(c.f), decide: e.periodicDueFunc(c.due, c.period), calledAt: c.due})
+		c.see(run)
+		retry = err == nil && run.wait > 0
+		if err != nil || !begun {
 			return err
 		}
-		failed := f(ctx, t)
-		if run, err = t.finishRun(ctx, failed); err == nil {
-			mine, result = new(run), failed
-		}
+		failed := c.f(ctx, t)
+		c.run, err = t.finishRun(ctx, failed)
 		if err == errInterrupted {
 			return failed
 		}
+		if err == nil {
+			c.mine, c.result, retry = new(c.run), failed, !c.run.RetryAt.IsZero()
+		}
+		if retry {
+			e.logRetry(c.run, failed)
+		}
 		return errors.Join(failed, err)
 	})
-	switch {
-	case mine != nil && run.isSameRun(*mine):
-		return run, result // err lacks the result if the term ended before f returned
-	case errors.Is(err, errNothingDue):
-		return run, nil
+	if retry || errors.Is(context.Cause(wait), errRetryPlanned) {
+		return errRetryPlanned
 	}
-	return run, err
+	return err
 }
 
-// peekDone reads the job record without leading, and reports whether the call has nothing to run and
-// nothing to write. The read may be stale, which is safe because a finished run stays finished.
-func (e *Election) peekDone(ctx context.Context, called time.Time, period time.Duration) (Run, bool) {
+// see notes the run of the period. A call that fails may learn of none, and keeps the one that it knows.
+func (c *onceCall) see(run Run) {
+	if !run.Began.IsZero() {
+		c.run = run
+	}
+}
+
+// awaitRetry waits until the planned retry is due, or it is time to check whether the job has been paused or repaired.
+func (c *onceCall) awaitRetry(ctx context.Context) error {
+	leaving := c.e.host.Session.Leaving()
+	select {
+	case <-time.After(min(c.run.wait, pausePollInterval)):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-leaving.Done():
+		return c.e.publicError(context.Cause(leaving))
+	}
+}
+
+// peekPeriod reads the job record without leading, and returns the last run, with the reason why the call need not lead:
+// errNothingDue, errRetryPlanned or a *PausedError. The reason is nil if the call has something to run or to write, or if
+// the read fails. The read may be stale, which is safe because a finished run stays finished.
+func (e *Election) peekPeriod(ctx context.Context, called time.Time, period time.Duration) (run Run, reason error) {
 	ctx, cancel := context.WithTimeout(ctx, minResultTimeout)
 	defer cancel()
 	rec, now, err := e.peekJobRecord(ctx)
 	if err != nil || rec.lastRun() == nil {
-		return Run{}, false
+		return Run{}, nil
 	}
-	run, due, err := periodicDueFunc(called, period)(&rec, now)
-	if due {
-		run = *rec.lastRun()
-	}
+	run, due, err := e.periodicDueFunc(called, period)(&rec, now)
 	info := e.describeCaller(runRequest{calledAt: called}, now)
-	return run, !due && err == nil && !rec.changed && !rec.isNewCaller(info) && !rec.isNameClash(info, now)
+	switch {
+	case errors.Is(err, ErrPaused):
+		return run, err
+	case due:
+		return *rec.lastRun(), nil
+	case err != nil || rec.changed || rec.isNewCaller(info) || rec.isNameClash(info, now):
+		return run, nil
+	case run.wait > 0:
+		return run, errRetryPlanned
+	}
+	return run, errNothingDue
 }
 
 // maxPassiveWait is how long Done waits for a run to finish. A real candidate takes over from a crashed
@@ -109,20 +179,21 @@ const maxPassiveWait = 5 * time.Minute
 
 // Done reports whether [Election.OnceAt] would have nothing to do, and if so returns the run of the period.
 // It is low-level: it works on a passive node, so a program can skip joining, which would add two records
-// to the history.
+// to the history. It reports false if the job is paused or waits for a retry.
 //
 // Because all hosts call at the same time, Done waits up to a second for the host that ran the job last to
 // start it. It then waits for that run to finish while the host renews its lease, for at most the period or
 // five minutes.
 func (e *Election) Done(ctx context.Context, due time.Time, period time.Duration) (Run, bool) {
 	for began, startDeadline := time.Now(), time.Now().Add(min(time.Second, period/4)); ; {
-		last, done := e.peekDone(ctx, due, period)
-		if done || last.By == "" || last.By == e.callerName() {
-			return last, done
+		last, reason := e.peekPeriod(ctx, due, period)
+		if reason != nil || last.By == "" || last.By == e.callerName() {
+			return last, reason == errNothingDue
 		}
 		if time.Now().After(startDeadline) {
 			if pid, _ := e.liveLeader(ctx); pid == "" || time.Since(due) >= min(period, maxPassiveWait) {
-				return e.peekDone(ctx, due, period) // the run may have ended just now
+				last, reason = e.peekPeriod(ctx, due, period) // the run may have ended just now
+				return last, reason == errNothingDue
 			}
 		}
 		if pause.For(ctx, 50*time.Millisecond+min(time.Since(began)/10, 2*time.Second)) != nil {
@@ -131,10 +202,14 @@ func (e *Election) Done(ctx context.Context, due time.Time, period time.Duration
 	}
 }
 
-// startPeriodTimeout calls end when the period is over, unless stop is called first. It keeps waiting while
-// the leader seems to have crashed, because otherwise no call with a short period would outlast that
-// leader's lease.
-func (e *Election) startPeriodTimeout(ctx context.Context, period time.Duration, since time.Time, end context.CancelCauseFunc) (stop func()) {
+// pauseCheckTimeout limits the read with which a waiting call checks for a pause.
+const pauseCheckTimeout = 2 * time.Second
+
+// limitWait calls end when the period is over, unless stop is called first. It keeps waiting while the
+// leader seems to have crashed, because otherwise no call with a short period would outlast that leader's
+// lease. It also calls end if the job is paused after a second of waiting, because a run that began before
+// the pause may take hours.
+func (e *Election) limitWait(ctx context.Context, period time.Duration, since time.Time, end context.CancelCauseFunc) (stop func()) {
 	if period <= 0 {
 		return func() {}
 	}
@@ -142,7 +217,16 @@ func (e *Election) startPeriodTimeout(ctx context.Context, period time.Duration,
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for wait := period - time.Since(since); pause.For(ctx, max(wait, time.Second)) == nil; wait = 0 {
+		if pause.For(ctx, time.Second) != nil {
+			return
+		}
+		check, cancelCheck := context.WithTimeout(ctx, pauseCheckTimeout)
+		defer cancelCheck()
+		if err := e.CheckPause(check); errors.Is(err, ErrPaused) && ctx.Err() == nil {
+			end(err)
+			return
+		}
+		for wait := period - time.Since(since); pause.For(ctx, wait) == nil; wait = time.Second {
 			pid, err := e.liveLeader(ctx)
 			switch {
 			case ctx.Err() != nil:
@@ -180,9 +264,10 @@ func (e *Election) liveLeader(ctx context.Context) (string, error) {
 // handles interruptions and outages.
 //
 // If due is true, the run is stored, and this leader must do the job and then pass run to [Term.End].
-// Otherwise run is the one that has been done. The error wraps [ErrGivenUp] if the job was abandoned,
-// [ErrNameTaken] if a different job has the name, and [ErrFenced] if another process leads.
+// Otherwise run is the one that has been done, and if it waits for a retry, [Run.Wait] says for how long. The
+// error wraps [ErrGivenUp] if the job was abandoned, [ErrPaused] if it is paused, [ErrNameTaken] if a different
+// job has the name, and [ErrFenced] if another process leads.
 func (t *Term) Begin(ctx context.Context, period time.Duration) (run Run, due bool, err error) {
 	called := time.Now()
-	return t.beginRun(ctx, runRequest{decide: periodicDueFunc(called, period), calledAt: called})
+	return t.beginRun(ctx, runRequest{decide: t.e.periodicDueFunc(called, period), calledAt: called})
 }

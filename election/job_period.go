@@ -20,10 +20,34 @@ type Pause struct {
 // crontabJitter returns how far apart the calls of different hosts for the same crontab time may be.
 func crontabJitter(period time.Duration) time.Duration { return min(period/20, 30*time.Second) }
 
-// periodicDueFunc returns the dueFunc for a call of Once that was due at a time on this host's clock.
-func periodicDueFunc(due time.Time, period time.Duration) dueFunc {
-	return func(rec *jobRecord, now time.Time) (Run, bool, error) {
-		return rec.decidePeriodic(now, now.Add(-max(time.Since(due), 0)).Local(), period)
+// pauseEndTolerance is how long before the end of a pause a call may seem to have been made, and still run the job. The
+// time of a call on the server's clock is an estimate, and a call that follows ResumeJob must not count as paused.
+const pauseEndTolerance = 5 * time.Second
+
+// periodicDueFunc returns the dueFunc for a call of Once that was due at a time on this host's clock. If a retry is not due
+// yet, the function sets the wait of the run that it returns.
+func (e *Election) periodicDueFunc(dueAt time.Time, period time.Duration) dueFunc {
+	return func(rec *jobRecord, now time.Time) (run Run, due bool, err error) {
+		called := now.Add(-max(time.Since(dueAt), 0)).Local()
+		calledInPause := !called.Before(rec.pause.Since) && called.Add(pauseEndTolerance).Before(rec.pause.EndedBy(now))
+		if rec.pause.ActiveAt(now) || calledInPause {
+			if rec.isInPeriod(called, period) {
+				run = rec.periodRun()
+			}
+			return run, false, e.pausedError(rec.pause)
+		}
+		run, due, err = rec.decidePeriodic(now, called, period)
+		if due || err != nil {
+			return run, due, err
+		}
+		delay, canRetry := rec.retryDelay(now, rec.periodEnd(period, called), e.retrier())
+		if canRetry && delay == 0 {
+			return rec.lastRun().retryAt(now), true, nil
+		}
+		if canRetry {
+			run.wait = delay
+		}
+		return run, false, nil
 	}
 }
 
@@ -31,7 +55,7 @@ func periodicDueFunc(due time.Time, period time.Duration) dueFunc {
 // time zone. It does no I/O.
 func (rec *jobRecord) decidePeriodic(now, called time.Time, period time.Duration) (run Run, due bool, err error) {
 	switch last := rec.lastRun(); {
-	case last == nil || period <= 0 || !called.Before(rec.periodEnd(period, called)):
+	case !rec.isInPeriod(called, period):
 		run = Run{Began: now, Due: called.UTC(), Attempt: 1}
 		rec.recordPause(run.Due)
 	case !last.Ended.IsZero():
@@ -45,6 +69,11 @@ func (rec *jobRecord) decidePeriodic(now, called time.Time, period time.Duration
 	}
 	rec.Period, rec.Schedule, rec.Since, rec.Next = period, "", time.Time{}, time.Time{}
 	return run, true, nil
+}
+
+// isInPeriod reports whether a call at the time called belongs to the period of the last run.
+func (rec *jobRecord) isInPeriod(called time.Time, period time.Duration) bool {
+	return rec.lastRun() != nil && period > 0 && called.Before(rec.periodEnd(period, called))
 }
 
 // periodRun returns the latest attempt of the last regular run, which may be a manual run that has continued it. Other

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -48,8 +50,11 @@ type jobRecord struct {
 	// at that time, so that the change to another schedule does not lose a run.
 	Inherited time.Time `json:"inherited,omitzero"`
 
+	pause electionrecord.Pause // the last one, which is stored under its own key
+
 	changed    bool // the record must be written even if nothing is due
 	reportLast bool // the last run was just marked as missed or abandoned, which the history should show
+	reportSkip bool // times that passed during the last run were just skipped, which the history should show
 }
 
 // lastRun returns the last run, or nil.
@@ -87,7 +92,7 @@ func (rec *jobRecord) unmarkedAbandonedRun() *Run {
 func (rec *jobRecord) clampFutureTimes(now time.Time) (wrong bool) {
 	far := func(at *time.Time) bool { return at.Sub(now) > maxClockSkew }
 	if rec.BeforeClamp != nil && !slices.ContainsFunc(rec.BeforeClamp.pastTimes(), far) {
-		*rec = jobRecord{Job: *rec.BeforeClamp, Callers: rec.Callers, changed: true}
+		*rec = jobRecord{Job: *rec.BeforeClamp, Callers: rec.Callers, pause: rec.pause, changed: true}
 	}
 	was := rec.Job
 	was.Runs = slices.Clone(rec.Runs)
@@ -113,8 +118,9 @@ func (j *Job) pastTimes() []*time.Time {
 	return times
 }
 
-// readJobRecord reads the latest job record and the server's clock. It retries until ctx is done.
-func (t *Term) readJobRecord(ctx context.Context) (rec jobRecord, now time.Time, err error) {
+// readJobRecord reads the latest job record and the server's clock, and the job's pause if withPause is set. It retries
+// until ctx is done.
+func (t *Term) readJobRecord(ctx context.Context, withPause bool) (rec jobRecord, now time.Time, err error) {
 	value, err := t.Get(ctx, electionrecord.JobValue)
 	if err == nil {
 		rec, err = t.e.parseJobRecord(value)
@@ -123,9 +129,13 @@ func (t *Term) readJobRecord(ctx context.Context) (rec jobRecord, now time.Time,
 		return rec, now, err
 	}
 	for n := 0; ; n++ {
-		now, err = t.e.host.Session.Bucket().Clock(ctx)
-		if err == nil {
-			return rec, now, nil
+		if withPause {
+			rec.pause, _, now, err = t.e.readPauseAndClock(ctx)
+		} else {
+			now, err = t.e.host.Session.Bucket().Clock(ctx)
+		}
+		if err == nil || errors.Is(err, kv.ErrForeign) {
+			return rec, now, t.e.publicError(err)
 		}
 		if pause.Backoff(ctx, n) != nil {
 			return rec, now, fmt.Errorf("election %s: read the server's clock: %w", t.e.cfg.Name, err)

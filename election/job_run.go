@@ -35,6 +35,13 @@ type Run struct {
 	// Attempt is 1 plus the number of crashes since the last finished [Step] or new checkpoint.
 	// Interruptions do not count. It is 0 if the run was missed.
 	Attempt int `json:"attempt"`
+	// Retry is the number of earlier attempts of this run that have failed: see [Config].Attempts.
+	Retry int `json:"retry,omitempty"`
+	// RetryAt is when the backoff after this failed attempt ends. It is zero if no retry was planned.
+	RetryAt time.Time `json:"retry_at,omitzero"`
+	// Skipped is the first scheduled time that passed during this run and was left out, because of [OverlapSkip] or
+	// because the run was canceled. All later times up to Ended were left out too.
+	Skipped time.Time `json:"skipped,omitzero"`
 	// Command is [Config].Command, or the name of the function that did the job.
 	Command string `json:"command,omitempty"`
 	// By names the process for display: its PID if the user chose one, and otherwise its host name.
@@ -53,7 +60,7 @@ type Run struct {
 	// work may be incomplete. See [Term.MarkLeftoversKilled].
 	LeftoversKilled bool `json:"leftovers_killed,omitempty"`
 
-	wait time.Duration // until the next time of the schedule, if nothing is due
+	wait time.Duration // until the next time of the schedule or a retry, if nothing is due
 }
 
 const (
@@ -101,7 +108,7 @@ func (r Run) isSameRun(o Run) bool { return r.PID == o.PID && r.Began.Equal(o.Be
 
 // resumeAt returns the run that resumes the unfinished run r at now.
 func (r Run) resumeAt(now time.Time) Run {
-	run := Run{Began: now, Due: r.dueAt(), Continues: r.First(), Manual: r.Manual, Attempt: r.Attempt}
+	run := Run{Began: now, Due: r.dueAt(), Continues: r.First(), Manual: r.Manual, Attempt: r.Attempt, Retry: r.Retry}
 	if r.Interrupted.IsZero() {
 		run.Attempt++
 	}
@@ -163,14 +170,14 @@ func (e *Election) jobLeasePolicy(delay func() time.Duration) lease.Policy {
 // funcName returns the name of a function.
 func funcName(f any) string { return runtime.FuncForPC(reflect.ValueOf(f).Pointer()).Name() }
 
-// peekJobRecord reads the job record and the server's clock without leading, so the record may be stale.
+// peekJobRecord reads the job record, its pause and the server's clock without leading, so the record may be stale.
 func (e *Election) peekJobRecord(ctx context.Context) (rec jobRecord, now time.Time, err error) {
 	value, err := e.host.Session.Entry(ctx, bucketkey.ElectionValue(e.cfg.Name, electionrecord.JobValue))
 	if err == nil {
 		rec, err = e.parseJobRecord(value)
 	}
 	if err == nil {
-		now, err = e.host.Session.Bucket().Clock(ctx)
+		rec.pause, _, now, err = e.readPauseAndClock(ctx)
 	}
 	if err == nil {
 		rec.clampFutureTimes(now)
@@ -193,7 +200,7 @@ type runRequest struct {
 // beginRun asks req.decide whether a run is due, and if so stores its start. It also stores any other change to the job
 // record, even if nothing is due.
 func (t *Term) beginRun(ctx context.Context, req runRequest) (run Run, due bool, err error) {
-	rec, now, err := t.readJobRecord(ctx)
+	rec, now, err := t.readJobRecord(ctx, true)
 	if err != nil {
 		return run, false, err
 	}
@@ -234,6 +241,8 @@ func (t *Term) beginRun(ctx context.Context, req runRequest) (run Run, due bool,
 		t.setRun(run)
 	} else if err == nil && rec.reportLast {
 		t.grant.Report(reportOf(*rec.lastRun()))
+	} else if err == nil && rec.reportSkip {
+		t.grant.Report(lease.JobReport{By: info.name, Skipped: true})
 	}
 	return run, due && err == nil, cmp.Or(refused, err)
 }
@@ -257,12 +266,16 @@ func reportOf(r Run) lease.JobReport {
 	if !r.Ended.IsZero() {
 		report.TookMS = r.Ended.Sub(r.Began).Milliseconds()
 	}
+	if !r.RetryAt.IsZero() {
+		report.RetryInMS = max(r.RetryAt.Sub(r.Ended).Milliseconds(), 1)
+	}
 	return report
 }
 
 // End stores the result of the run that [Term.Begin] or [Term.BeginNext] returned. It is low-level. Call it
 // before resigning, because otherwise the next leader runs the job again. It also does so if result wraps
-// [ErrNotBegun]. If result is nil, End deletes the job's checkpoints and step results.
+// [ErrNotBegun]. If result is nil, End deletes the job's checkpoints and step results. After a failure, it
+// plans a retry as [Config].Attempts says.
 func (t *Term) End(ctx context.Context, run Run, result error) (Run, error) {
 	run.Canceled = result != nil && t.canceled()
 	if run.Canceled {
@@ -276,9 +289,12 @@ func (t *Term) End(ctx context.Context, run Run, result error) (Run, error) {
 			rec.Success = now
 			t.logUnusedSteps()
 		}
-		if errors.Is(result, ErrNotBegun) {
+		switch {
+		case errors.Is(result, ErrNotBegun):
 			run.Interrupted = now
-		} else {
+		case result != nil:
+			run.Ended, run.RetryAt = now, t.e.cfg.retryTime(rec, *run, now)
+		default:
 			run.Ended = now
 		}
 	})
@@ -296,7 +312,7 @@ func (t *Term) Interrupt(ctx context.Context, run Run) (Run, error) {
 
 // updateRun applies change to run, with the server's current time, and stores the result.
 func (t *Term) updateRun(ctx context.Context, run Run, change func(rec *jobRecord, run *Run, now time.Time)) (Run, error) {
-	rec, now, err := t.readJobRecord(ctx)
+	rec, now, err := t.readJobRecord(ctx, false)
 	if err != nil {
 		return run, err
 	}

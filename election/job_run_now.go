@@ -17,7 +17,7 @@ const (
 	runRequestTimeout, runPollInterval = 10 * time.Second, 250 * time.Millisecond
 )
 
-// RunNow runs the job in this process, whether it is due or not, for example after the cause of a failure
+// RunNow runs the job in this process, whether it is due, paused or not, for example after the cause of a failure
 // was fixed. If the last run did not succeed, this one resumes it: see [Step]. The next regular run stays
 // where it is, unless the schedule is an interval from the last run.
 //

@@ -7,17 +7,26 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
+	"github.com/natsfabric/natsfabric/internal/wake"
 )
 
 // storedRequestLevel is the protocol level from which every process stores a run request before it signals it.
 const storedRequestLevel = 4
 
+// resumedSignal is the payload with which ResumeJob signals the processes that follow a schedule. They only read the pause
+// again, so it needs no proof of permission. Earlier releases ignore it.
+const resumedSignal = "resumed"
+
 // runRequests returns a channel for the requests of [Election.AskRun]. Each is the start time of the run after which
-// the job should run again.
-func (e *Election) runRequests() (_ <-chan time.Time, stop func(), err error) {
+// the job should run again. resumed is set when a pause may have ended.
+func (e *Election) runRequests(resumed wake.Signal) (_ <-chan time.Time, stop func(), err error) {
 	// Both channels drop a request when they are full, because AskRun repeats its signal.
 	signaled, accepted := make(chan []byte, 1), make(chan time.Time, 1)
 	unsubscribe, err := e.host.Signals.OnSignal(runSignalKind(e.cfg.Name), func(_ string, payload []byte) {
+		if string(payload) == resumedSignal {
+			resumed.Set()
+			return
+		}
 		select {
 		case signaled <- bytes.Clone(payload):
 		default:

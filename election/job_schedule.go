@@ -5,13 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/wake"
 )
 
 // A Schedule says when a job is due. Next returns the first time after the given one, or the zero
@@ -36,13 +36,14 @@ type Schedule interface {
 // time once it is done. If its process stops during a run, the next leader resumes the run at once: see
 // [MaxAttempts] and [Step].
 //
-// If scheduled times pass during a run, the job runs once more afterwards, for all of them. If they pass
+// If scheduled times pass during a run, the job runs once more afterwards, for all of them, unless
+// Config.Overlap says otherwise. Times that pass during a pause are skipped: see [Election.PauseJob]. If they pass
 // while no process is running, the job runs once for those within the last Config.MaxLate. Earlier ones are
 // recorded as a missed run.
 //
 // f receives the time for which the job is due. Its result is treated as in [Election.Once]. An error of f
-// is stored and logged, and Each continues. After an error that wraps [ErrNotBegun], this process leaves
-// the job to others for a minute.
+// is stored and logged, and Each continues, with a retry if Config.Attempts allows one. After an error that
+// wraps [ErrNotBegun], this process leaves the job to others for a minute.
 //
 // The schedule begins when Each is first called, and follows the server's clock, so the clocks of the
 // processes do not matter. If that clock is set back by more than a day, the schedule continues from there.
@@ -59,15 +60,17 @@ func (e *Election) Each(ctx context.Context, s Schedule, f func(ctx context.Cont
 	if err := checkSchedule(s); err != nil {
 		return e.publicError(err)
 	}
-	asks, stop, err := e.runRequests()
+	recheck := wake.NewSignal() // set when the job may be due sooner than this process has planned
+	asks, stop, err := e.runRequests(recheck)
 	if err != nil {
 		return e.publicError(err)
 	}
 	defer stop()
-	sched := scheduleState{Schedule: s, id: scheduleID(s), justStarted: true, startedAt: time.Now()}
+	sched := e.newScheduleState(s)
+	sched.id, sched.justStarted, sched.startedAt = scheduleID(s), true, time.Now()
 	sched.compareFollowers = e.followerComparison(ctx, sched.id)
-	announced, stopAnnouncing := e.announceFollower(ctx, sched.id)
-	defer stopAnnouncing()
+	defer e.announceFollower(ctx, sched.id, recheck)()
+	var recheckAgain <-chan time.Time
 	for led := false; ; { // once this node has led, a permission error is taken to be temporary
 		sched.maxLate = max(e.cfg.MaxLate, time.Since(sched.startedAt))
 		next, err := e.runIfDue(ctx, &sched, f, &led)
@@ -84,7 +87,10 @@ func (e *Election) Each(ctx context.Context, s Schedule, f func(ctx context.Cont
 		select {
 		case <-time.After(time.Until(next)):
 			sched.requestedAfter = nil
-		case <-announced: // another schedule may have taken effect while this process had no lease
+		case <-recheck:
+			// Another process may have found this one absent just before, and be about to store its own schedule.
+			sched.requestedAfter, recheckAgain = nil, time.After(standbyInterval)
+		case <-recheckAgain:
 			sched.requestedAfter = nil
 		case after := <-asks:
 			sched.requestedAfter = &after
@@ -103,7 +109,7 @@ func (e *Election) runIfDue(
 	campaign, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	ifDue := e.jobLeasePolicy(func() time.Duration {
-		wait, err := e.timeUntilDue(campaign, *sched)
+		wait, err := e.timeUntilDue(campaign, sched)
 		if wait == 0 && err == nil {
 			return 0
 		}
@@ -124,10 +130,12 @@ func (e *Election) runIfDue(
 			return err
 		}
 		result := f(ctx, t, firstNonZero(run.Due, run.Began))
-		if _, err = t.finishRun(ctx, result); err == errInterrupted {
+		if run, err = t.finishRun(ctx, result); err == errInterrupted {
 			return fmt.Errorf("job interrupted: %v", result) // not wrapped, so that Each does not mistake f's error for its own
 		}
-		if result != nil && !t.canceled() {
+		if err == nil && !run.RetryAt.IsZero() {
+			e.logRetry(run, result)
+		} else if result != nil && !t.canceled() {
 			e.cfg.Logger.Warn("job failed", "election", e.cfg.Name, "pid", e.node.PID(), "err", result)
 		}
 		if errors.Is(result, ErrNotBegun) {
@@ -152,6 +160,9 @@ const (
 	notBegunCooldown = time.Minute
 	// standbyInterval is how often a process with another schedule checks whether it is now the one that started last.
 	standbyInterval = 30 * time.Second
+	// pausePollInterval is how often a process that waits checks whether a pause has begun or ended. The signal that ends a
+	// pause is faster, but can be lost.
+	pausePollInterval = 30 * time.Second
 )
 
 // A scheduleState is a schedule together with the state of the process that follows it.
@@ -161,11 +172,18 @@ type scheduleState struct {
 	// compareFollowers reads the running processes that follow the job. It reports whether the one that started last has
 	// this schedule, and whether any has the schedule inEffect.
 	compareFollowers func(inEffect string) (newest, followed bool)
+	overlap          Overlap
+	retrier          retrier
 
+	loggedPause    time.Time     // the start of the last pause that was logged
 	justStarted    bool          // the process has not compared its schedule with the stored one yet
 	maxLate        time.Duration // how long after its time a job may begin
 	startedAt      time.Time     // when the process started to follow, on its own clock
 	requestedAfter *time.Time    // the start of the run after which AskRun wants another; nil without a request
+}
+
+func (e *Election) newScheduleState(s Schedule) scheduleState {
+	return scheduleState{Schedule: s, overlap: e.cfg.Overlap, retrier: e.retrier(), maxLate: e.cfg.MaxLate}
 }
 
 // BeginNext is like [Term.Begin] for a job with a schedule. It is low-level: unlike [Election.Each], it
@@ -175,7 +193,7 @@ func (t *Term) BeginNext(ctx context.Context, s Schedule) (run Run, due bool, er
 	if err := checkSchedule(s); err != nil {
 		return Run{}, false, t.e.publicError(err)
 	}
-	return t.beginNext(ctx, "", scheduleState{Schedule: s, maxLate: t.e.cfg.MaxLate})
+	return t.beginNext(ctx, "", t.e.newScheduleState(s))
 }
 
 func (t *Term) beginNext(ctx context.Context, function string, sched scheduleState) (run Run, due bool, err error) {
@@ -187,7 +205,7 @@ func (t *Term) beginNext(ctx context.Context, function string, sched scheduleSta
 // timeUntilDue reads the job record without leading, and returns how long to sleep, or 0 if this node
 // should lead and decide. A stale read is safe: if a run is missing, its time seems due, and the leader
 // checks again. It returns only errors that a leader would get too.
-func (e *Election) timeUntilDue(ctx context.Context, sched scheduleState) (time.Duration, error) {
+func (e *Election) timeUntilDue(ctx context.Context, sched *scheduleState) (time.Duration, error) {
 	rec, now, err := e.peekJobRecord(ctx)
 	if _, foreign := errors.AsType[*lease.ForeignError](err); foreign {
 		return 0, err
@@ -201,165 +219,16 @@ func (e *Election) timeUntilDue(ctx context.Context, sched scheduleState) (time.
 	if info := e.describeCaller(runRequest{calledAt: sched.startedAt, followsSchedule: true}, now); rec.isNewCaller(info) || rec.isNameClash(info, now) && rec.isNewRival(info.command) {
 		return 0, nil
 	}
-	run, due, err := rec.decideScheduled(now, sched)
+	if rec.pause.ActiveAt(now) && !rec.pause.Since.Equal(sched.loggedPause) {
+		sched.loggedPause = rec.pause.Since
+		e.cfg.Logger.Warn("the job is paused", "election", e.cfg.Name, "pid", e.node.PID(), "by", rec.pause.By, "reason", rec.pause.Reason)
+	}
+	run, due, err := rec.decideScheduled(now, *sched)
 	if due || rec.changed || errors.Is(err, ErrNoTime) {
 		return 0, nil
 	}
 	return run.wait, err
 }
 
-// Wait returns how long to wait before the next call of [Term.BeginNext], if nothing was due.
+// Wait returns how long to wait before the next call of [Term.BeginNext] or [Term.Begin], if nothing was due.
 func (r Run) Wait() time.Duration { return r.wait }
-
-// selectSchedule decides whose schedule is in effect, and reports whether it is sched. The running process that started
-// last decides. One that has just started knows that without reading the others' records.
-func (rec *jobRecord) selectSchedule(now time.Time, sched scheduleState) (own bool) {
-	switch {
-	case sched.id == "" || sched.id == rec.Schedule:
-		return true
-	case rec.Schedule == "": // a new job, or a record of an older release: decideScheduled compares Next instead
-		rec.changed = rec.changed || sched.justStarted
-	case sched.justStarted:
-		rec.Inherited, rec.changed = time.Time{}, true
-		if next, err := rec.nextDue(sched); err != nil || !next.Equal(rec.Next) {
-			rec.Since = now
-		}
-	default:
-		newest, followed := sched.compareFollowers(rec.Schedule)
-		if !newest {
-			return false
-		}
-		rec.takeOverSchedule(now, sched, followed)
-	}
-	rec.Schedule = sched.id
-	return true
-}
-
-// takeOverSchedule changes the record from another schedule to sched. So that no run is lost, the job still runs at the
-// other schedule's next time if that comes first. The exception is a future time of a schedule that is still followed:
-// its processes only stood in for this one, and their run would be an additional one.
-func (rec *jobRecord) takeOverSchedule(now time.Time, sched scheduleState, followed bool) {
-	// The process may have woken up for a time of its own schedule, which has then just passed.
-	rec.Since, rec.Inherited, rec.changed = latestTime(rec.Since, now.Add(-standbyInterval)), time.Time{}, true
-	keepNext := !rec.Next.IsZero() && !(followed && rec.Next.After(now))
-	if next, err := rec.nextDue(sched); keepNext && (err != nil || rec.Next.Before(next)) {
-		rec.Inherited = rec.Next
-	} else {
-		rec.Next = next
-	}
-}
-
-// decideStandby is decideScheduled for a process whose schedule is not in effect. It starts only a run that
-// AskRun requests. It checks again just after the next time, so that it is a candidate while the job runs.
-func (rec *jobRecord) decideStandby(now time.Time, sched scheduleState, lastBegan time.Time) (run Run, due bool) {
-	if rec.Next.After(now) && sched.requestedAfter != nil && sched.requestedAfter.Equal(lastBegan) {
-		return rec.manualRun(now), true
-	}
-	if rec.Next.After(now) {
-		return Run{wait: min(rec.Next.Sub(now)+time.Second, standbyInterval)}, false
-	}
-	return Run{wait: min(now.Sub(rec.Next)+time.Second, standbyInterval)}, false
-}
-
-// decideScheduled decides whether the job is due at now, and records missed times. Only
-// sched.compareFollowers does I/O.
-func (rec *jobRecord) decideScheduled(now time.Time, sched scheduleState) (run Run, due bool, err error) {
-	if rec.Since.IsZero() {
-		rec.Since, rec.changed = now, true
-	}
-	own := rec.selectSchedule(now, sched)
-	missedBefore := now.Add(-sched.maxLate)
-	lastEnded := time.Time{}
-	var lastBegan time.Time
-	if last := rec.lastRun(); last != nil {
-		lastEnded, lastBegan = last.Ended, last.Began
-		if rec.Resumable() {
-			seen := latestTime(last.Due, last.Began, last.Interrupted)
-			if next := sched.Next(seen.UTC()); !seen.Before(missedBefore) || next.IsZero() || next.After(now) {
-				run = last.resumeAt(now)
-				if own {
-					rec.Next = sched.Next(latestTime(rec.Since, run.coversUntil()).UTC())
-				}
-				return run, true, nil
-			}
-			last.Ended, last.Failure, rec.changed, rec.reportLast = now, "its process stopped, and no host resumed the run in time", true, true
-		}
-	}
-	if !own {
-		run, due = rec.decideStandby(now, sched, lastBegan)
-		return run, due, nil
-	}
-	next, err := rec.nextDue(sched)
-	if last := rec.lastRun(); err == nil && last != nil && last.Canceled && !next.After(last.Ended) {
-		next, err = rec.skipTimesUntil(last.Ended, sched)
-	}
-	if sched.justStarted && err == nil && !next.Equal(rec.Next) {
-		if rec.Next.After(lastBegan) { // the schedule was changed; a run of RunNow can leave an older Next behind
-			rec.Since = now
-			next, err = rec.nextDue(sched)
-		}
-		rec.Next, rec.changed = next, true
-	}
-	if err != nil {
-		return run, false, err
-	}
-	if missed := next; next.Before(missedBefore) && lastEnded.Before(missedBefore) {
-		if next = sched.Next(missedBefore.UTC()); next.IsZero() || next.After(now) {
-			rec.Runs = append(rec.Runs, Run{Due: missed, Began: now, Ended: now, Failure: "missed: no host was running in time"})
-			rec.changed, rec.reportLast = true, true
-			if next, err = rec.nextDue(sched); err != nil {
-				return run, false, err
-			}
-			rec.Next = next
-		}
-	}
-	if next.After(now) && sched.requestedAfter != nil && sched.requestedAfter.Equal(lastBegan) {
-		rec.Next = sched.Next(now.UTC())
-		return rec.manualRun(now), true, nil
-	}
-	if next.After(now) {
-		return Run{wait: min(next.Sub(now), clockCheckInterval)}, false, nil
-	}
-	rec.Next = sched.Next(now.UTC())
-	return Run{Began: now, Due: next, Attempt: 1}, true, nil
-}
-
-// skipTimesUntil leaves out all times of the schedule up to end, and returns the next one. It moves Since, so that
-// processes of earlier releases leave them out too.
-func (rec *jobRecord) skipTimesUntil(end time.Time, s Schedule) (next time.Time, err error) {
-	rec.Since, rec.Inherited, rec.changed = end, time.Time{}, true
-	rec.Next, err = rec.nextDue(s)
-	return rec.Next, err
-}
-
-// coversUntil returns the time up to which r counts for all times of the schedule. That is when its first attempt began: a
-// resumed run skips the finished steps, so it cannot count for a time that has passed since. A manual run counts from
-// its own start, because it may continue a job that failed days ago.
-func (r Run) coversUntil() time.Time {
-	if r.Manual {
-		return latestTime(r.Due, r.Began)
-	}
-	return latestTime(r.Due, r.First())
-}
-
-// nextDue returns the first time of the schedule that no run covers.
-func (rec *jobRecord) nextDue(s Schedule) (time.Time, error) {
-	var covered time.Time
-	if last := rec.lastRun(); last != nil {
-		covered = last.coversUntil()
-	}
-	if rec.Inherited.After(covered) {
-		return rec.Inherited, nil
-	}
-	after := latestTime(rec.Since, covered)
-	next := s.Next(after.UTC())
-	switch {
-	case next.IsZero():
-		return next, ErrNoTime
-	case !next.After(after):
-		return next, fmt.Errorf("%w: Next(%v) is %v", ErrConfig, after, next)
-	}
-	return next, nil
-}
-
-func latestTime(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }

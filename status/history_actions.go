@@ -18,6 +18,10 @@ func actionEvents(p kv.Past) []Event {
 	switch r.Action {
 	case actionrecord.RevokeLock:
 		e.Type, e.Text = Revoked, fmt.Sprintf("%s asked %s to release lock %q", r.PID, r.Detail, r.Name)
+	case actionrecord.PauseJob:
+		e.Type, e.Text = JobPaused, fmt.Sprintf("%s paused %s %s", r.PID, r.Name, r.Detail)
+	case actionrecord.ResumeJob:
+		e.Type, e.Text = JobResumed, fmt.Sprintf("%s resumed %s", r.PID, r.Name)
 	default:
 		return nil
 	}

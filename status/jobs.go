@@ -34,9 +34,14 @@ type Job struct {
 	// Ended is when the last run ended or was interrupted. It is zero while the job runs, and if its
 	// process crashed.
 	Ended   time.Time `json:"ended,omitzero"`
-	Attempt int       `json:"attempt"`       // 2 or more after crashes during this run
-	Due     time.Time `json:"due,omitzero"`  // when the last run was due
-	Next    time.Time `json:"next,omitzero"` // when the job is due next; estimated from earlier runs if it has no schedule
+	Attempt int       `json:"attempt"`           // 2 or more after crashes during this run
+	Retry   int       `json:"retry,omitempty"`   // the number of earlier attempts of this run that have failed
+	RetryAt time.Time `json:"retry_at,omitzero"` // when the next attempt is due, if Result is Retrying
+	Skipped time.Time `json:"skipped,omitzero"`  // the first scheduled time that was skipped because it passed during this run
+	Due     time.Time `json:"due,omitzero"`      // when the last run was due
+	Next    time.Time `json:"next,omitzero"`     // when the job is due next; estimated from earlier runs if it has no schedule
+	// Paused is set while the job is paused. Next is zero then.
+	Paused *election.JobPause `json:"paused,omitempty"`
 	// Overdue is set if the next run should have started by now.
 	Overdue bool      `json:"overdue,omitempty"`
 	Success time.Time `json:"success,omitzero"` // when the job last succeeded
@@ -63,7 +68,9 @@ type Job struct {
 	// ScheduleConflict is set if the hosts have different schedules, and no deployment seems to be in progress.
 	ScheduleConflict bool `json:"schedule_conflict,omitempty"`
 
-	resumable bool // see [election.Job.Resumable]
+	resumable      bool      // see [election.Job.Resumable]
+	pauseEnded     time.Time // when the last pause ended, if it has
+	pauseIgnoredBy string    // a host that has started the job during its pause, or would do so
 }
 
 // A Result says how a run of a [Job] went.
@@ -74,6 +81,7 @@ const (
 	Running     Result = "running"
 	Succeeded   Result = "ok"
 	JobFailed   Result = "failed"
+	Retrying    Result = "retrying"    // it failed, and will be retried; see [election.Config].Attempts
 	Canceled    Result = "canceled"    // an operator ended the run; see [election.Election.AskCancel]
 	Interrupted Result = "interrupted" // its process was stopped or could not start it; another process should resume it
 	Crashed     Result = "crashed"     // its process crashed; another process should resume it
@@ -88,8 +96,8 @@ func (r Result) Bad() bool { return r == JobFailed || r == GivenUp || r == Misse
 // Outcome says how the last run went, and why: "failed: exit code 4". Do not trust it as markup.
 func (j *Job) Outcome() string {
 	switch {
-	case j.Result == JobFailed:
-		return "failed: " + j.Failure
+	case j.Result == JobFailed, j.Result == Retrying:
+		return string(j.Result) + ": " + j.Failure
 	case j.Result == Succeeded && j.LeftoversKilled:
 		return "ok, but leftovers killed"
 	case j.Result == Interrupted && j.Failure != "":
@@ -124,6 +132,11 @@ func (r *reader) readJobs(ctx context.Context, s *snapshot) error {
 		return err
 	}
 	s.jobs = slices.DeleteFunc(entries, func(e kv.Entry) bool { return e.Value == nil })
+	if len(s.jobs) > 0 && !s.past {
+		if s.pauses, err = r.readPauses(ctx); err != nil {
+			return err
+		}
+	}
 	r.jobs, r.asked = len(s.jobs) > 0, map[string]uint64{}
 	for _, e := range s.elections {
 		r.asked[e.Key] = e.Rev
@@ -164,6 +177,7 @@ func (s *snapshot) addJobs(f *Fabric) {
 		if !stored.Since.IsZero() {
 			j.setHosts(stored.Schedule, s.followers.byJob[name], s.followers.complete, f.Time)
 		}
+		j.setPause(s.pauses[name], stored, s.followers.byJob[name], f.Time)
 		f.Jobs = append(f.Jobs, j)
 	}
 	slices.SortFunc(f.Jobs, func(a, b Job) int { return strings.Compare(a.Name, b.Name) })
@@ -179,10 +193,13 @@ func jobOf(name string, stored *election.Job, leader fabric.PID, now time.Time) 
 		Name: name, Result: Result(last.Result()), Failure: last.Failure, Command: last.Command,
 		PID: last.PID, Host: last.Host, By: cmp.Or(last.By, last.Host), Began: last.Began, Ended: newest(last.Ended, last.Interrupted),
 		Attempt: last.Attempt, Due: last.Due, Next: stored.Next, Success: stored.Success, Rivals: stored.Rivals,
-		LeftoversKilled: last.LeftoversKilled, resumable: stored.Resumable(),
+		Retry: last.Retry, Skipped: last.Skipped, LeftoversKilled: last.LeftoversKilled, resumable: stored.Resumable(),
 	}
 	if j.Ended.IsZero() && j.Failure == "" && leader == last.PID {
 		j.Result = Running
+	}
+	if !last.RetryAt.IsZero() && now.Sub(last.RetryAt) <= jobLateTolerance { // after that, no host is left to retry it
+		j.Result, j.RetryAt = Retrying, last.RetryAt
 	}
 	for _, r := range stored.Runs {
 		if !r.Ended.IsZero() && r.Attempt > 0 {
@@ -197,7 +214,7 @@ func jobOf(name string, stored *election.Job, leader fabric.PID, now time.Time) 
 		j.Slow = running >= slowFactor*j.MedianTook && running >= j.MedianTook+jobLateTolerance
 	}
 	if stored.Since.IsZero() || stored.Next.IsZero() && last.By == "" { // release 0.2.0 stores neither of the two
-		j.Next, j.Overdue = estimateNextCall(stored, now)
+		j.Next, j.Overdue = estimateNextCall(stored, time.Time{}, now)
 	} else {
 		j.Overdue = !j.Next.IsZero() && now.Sub(j.Next) > jobLateTolerance
 	}
@@ -227,8 +244,8 @@ func medianDuration(runs []election.Run) time.Duration {
 const shortMonth, longMonth = 28 * 24 * time.Hour, 31 * 24 * time.Hour
 
 // estimateNextCall estimates from earlier runs when a crontab will call a job next, and whether that call
-// is overdue.
-func estimateNextCall(stored *election.Job, now time.Time) (next time.Time, overdue bool) {
+// is overdue. The calls up to skippedUntil, which may be zero, have not run the job because it was paused.
+func estimateNextCall(stored *election.Job, skippedUntil, now time.Time) (next time.Time, overdue bool) {
 	var calls []time.Time
 	for i, r := range stored.Runs {
 		// Release 0.2.0 stores neither Due nor Continues.
@@ -257,7 +274,10 @@ func estimateNextCall(stored *election.Job, now time.Time) (next time.Time, over
 		longest = max(longest, longMonth)
 	}
 	// The margin covers the extra hour when daylight saving time ends.
-	overdue = now.Sub(last) > longest+max(jobLateTolerance, longest/16)
+	overdue = now.Sub(newest(last, skippedUntil)) > longest+max(jobLateTolerance, longest/16)
+	if skippedUntil.After(last) && usual > 0 {
+		last = last.Add(skippedUntil.Sub(last) / usual * usual)
+	}
 	if next = last.Add(usual).Round(time.Second); next.Before(now) && !overdue {
 		next = last.Add(longest).Round(time.Second)
 	}

@@ -11,6 +11,8 @@ const (
 	CodeJobOverrunning      Code = "job_overrunning"       // a run is still in progress when the next one is due
 	CodeJobSlow             Code = "job_slow"              // a run takes much longer than usual: see [Job].Slow
 	CodeJobLeftoversKilled  Code = "job_leftovers_killed"  // processes that the last run's command left behind were killed
+	CodeJobPauseForgotten   Code = "job_pause_forgotten"   // the job has been paused for a week, and the pause has no end
+	CodeJobPauseIgnored     Code = "job_pause_ignored"     // a host of an earlier release runs the job although it is paused
 	CodeJobNameClash        Code = "job_name_clash"        // two different jobs use one name
 	CodeJobNoHost           Code = "job_no_host"           // no process follows the job's schedule
 	CodeJobScheduleConflict Code = "job_schedule_conflict" // the job's hosts have different schedules or time zones

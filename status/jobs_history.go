@@ -10,8 +10,27 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// JobRan is the kind of an event that says how a run of a job went. Its Reason is the [Result].
+// JobRan is the kind of an event that says how a run of a job went. Its Reason is the [Result], or
+// "skipped" if scheduled times were left out because they passed during a run.
 const JobRan EventKind = "job"
+
+// JobPaused and JobResumed are the kinds of the events of [election.Election.PauseJob] and
+// [election.Election.ResumeJob]. A pause that ends by itself has no second event.
+const (
+	JobPaused  EventKind = "pause"
+	JobResumed EventKind = "resume"
+)
+
+// resultOf returns the Reason of the event for r, or "" if r has no event.
+func resultOf(r lease.JobReport) string {
+	switch {
+	case r.Skipped:
+		return "skipped"
+	case r.RetryInMS > 0:
+		return string(Retrying)
+	}
+	return r.Result
+}
 
 // jobEvent returns the runs of the job name that ended between two records of its claim. isJob is false if
 // the leader in now runs no job. There is no event for a run that has just started, or for a leader that
@@ -20,20 +39,20 @@ func jobEvent(name string, before, now lease.ClaimRecord) (events []Event, isJob
 	add := func(r lease.ClaimRecord, report lease.JobReport) {
 		events = append(events, Event{
 			Type: JobRan, Name: name, PID: fabric.PID(r.PID), Incarnation: r.Inc, Term: r.Term, Host: report.By,
-			Reason: report.Result, Text: jobText(name, report),
+			Reason: resultOf(report), Text: jobText(name, report),
 		})
 	}
 	open := before.Held() && now.Term == before.Term+1 // no record shows the end of the previous term
 	switch {
 	case open && now.LastJob == nil && before.Job != nil: // the claim was never released
 		add(before, lease.JobReport{By: before.Job.By, Result: string(Crashed)})
-	case now.LastJob == nil || now.LastJob.Result == "":
+	case now.LastJob == nil || resultOf(*now.LastJob) == "":
 	case open: // the recorder has missed the end of the term
 		add(before, *now.LastJob)
 	case before.Term > 0 && now.Term > before.Term+1: // it has missed the whole term
 		add(lease.ClaimRecord{Term: now.Term - 1}, *now.LastJob)
 	}
-	if now.Job != nil && !now.Held() && now.Job.Result != "" {
+	if now.Job != nil && !now.Held() && resultOf(*now.Job) != "" {
 		add(now, *now.Job)
 	}
 	return events, now.Job != nil
@@ -42,6 +61,10 @@ func jobEvent(name string, before, now lease.ClaimRecord) (events []Event, isJob
 // jobText says in a sentence how a run went. It has the text of the job's error: do not trust it as markup.
 func jobText(name string, r lease.JobReport) string {
 	switch result := Result(r.Result); {
+	case r.Skipped:
+		return fmt.Sprintf("%s was skipped, because its previous run was still in progress", name)
+	case r.RetryInMS > 0:
+		return fmt.Sprintf("%s failed on %s, and will be retried in %s: %s", name, r.By, span(time.Duration(r.RetryInMS)*time.Millisecond), r.Failure)
 	case result == Succeeded:
 		return fmt.Sprintf("%s succeeded on %s in %s", name, r.By, span(time.Duration(r.TookMS)*time.Millisecond))
 	case result == JobFailed && exitCodeFailure.MatchString(r.Failure):

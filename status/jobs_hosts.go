@@ -31,8 +31,6 @@ const (
 	conflictDelay = 8 * time.Second
 	// rolloutTimeout is how long hosts may disagree after one of them was last stopped or changed, as in a rolling deployment.
 	rolloutTimeout = 15 * time.Minute
-	// followerLevel is the lowest level whose processes store follower records.
-	followerLevel = 4
 )
 
 // jobFollowers is what a snapshot knows about the processes that follow schedules.
@@ -75,7 +73,7 @@ func (r *reader) readFollowers(ctx context.Context, s *snapshot) error {
 // of members has their levels, so only the sessions of guests are read.
 func (r *reader) allStoreFollowers(ctx context.Context, s *snapshot) (bool, error) {
 	if slices.ContainsFunc(s.members.Members, func(m *roster.Member) bool {
-		return !m.OwnOnly && level.Of(m.Level) < followerLevel && s.alive(m.PID, m.Inc)
+		return !m.OwnOnly && level.Of(m.Level) < electionrecord.FollowerLevel && s.alive(m.PID, m.Inc)
 	}) {
 		return false, nil
 	}
@@ -94,7 +92,7 @@ func (r *reader) allStoreFollowers(ctx context.Context, s *snapshot) (bool, erro
 		return false, err
 	}
 	for pair := range slices.Chunk(entries, 2) {
-		if session, alive := lease.Alive(pair[0], pair[1], s.now); alive && level.Of(session.Level) < followerLevel {
+		if session, alive := lease.Alive(pair[0], pair[1], s.now); alive && level.Of(session.Level) < electionrecord.FollowerLevel {
 			return false, nil
 		}
 	}

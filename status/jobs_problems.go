@@ -20,6 +20,7 @@ func (f *Fabric) checkJobs() {
 		f.checkLastRun(j)
 		f.checkJobHosts(j)
 		f.checkJobTiming(j)
+		f.checkJobPause(j)
 		if j.LeftoversKilled {
 			f.addJobProblem(CodeJobLeftoversKilled, j, "let the command wait for its background processes, or give them more time with --grace",
 				"%s left processes behind%s, which were killed, so its work may be incomplete", j.Name, onHost(j.By))
@@ -73,7 +74,7 @@ func (f *Fabric) checkLastRun(j *Job) {
 		f.addJobProblem(CodeJobMissed, j, fix, "%s was missed %s ago: no host was running in time", j.Name, since(j.Due))
 	case j.Result == Interrupted && j.Failure != "":
 		f.addJobProblem(CodeJobNotStarted, j, fix, "%s could not start%s %s ago, and no other host has run it", j.Name, onHost(j.By), since(j.Ended))
-	case j.resumable && j.Result != Running && f.Time.Sub(newest(j.Began, j.Ended)) > jobLateTolerance:
+	case j.resumable && j.Result != Running && j.Paused == nil && f.Time.Sub(newest(newest(j.Began, j.Ended), j.pauseEnded)) > jobLateTolerance:
 		f.addJobProblem(CodeJobInterrupted, j, fix, "%s was interrupted%s, and no host has resumed it", j.Name, onHost(j.By))
 	}
 }

@@ -85,6 +85,14 @@ func TestJobs(t *testing.T) {
 			"its upload was killed", election.Job{Runs: run(func(r *election.Run) { r.Ended, r.LeftoversKilled = at(2, 4), true })}, "", at(2, 9),
 			Succeeded, "x left processes behind on ams, which were killed, so its work may be incomplete",
 		},
+		{
+			"it will be retried", election.Job{Runs: run(func(r *election.Run) { r.Ended, r.Failure, r.RetryAt = at(2, 4), "exit code 4", at(2, 9) })}, "", at(2, 9),
+			Retrying, "",
+		},
+		{
+			"no host retries it", election.Job{Runs: run(func(r *election.Run) { r.Ended, r.Failure, r.RetryAt = at(2, 4), "exit code 4", at(2, 8) })}, "", at(2, 9),
+			JobFailed, "x failed on ams 5h ago with exit code 4",
+		},
 		{"a crontab without hosts", election.Job{Period: 12 * time.Hour, Runs: ended}, "", at(3, 16), Succeeded, "x is overdue: it last started 1d ago"},
 		{"a crontab", election.Job{Period: 12 * time.Hour, Runs: ended}, "", at(3, 4), Succeeded, ""},
 	} {
@@ -126,7 +134,7 @@ func TestOverdue(t *testing.T) {
 				recordJobCall(&stored, now)
 			}
 			certain := away && hour == 23 || !away && !slices.Contains(tt.away, day-1) // not between a missed call and the next
-			if _, overdue := estimateNextCall(&stored, now.Add(30*time.Minute)); day >= 14 && certain && overdue != away {
+			if _, overdue := estimateNextCall(&stored, time.Time{}, now.Add(30*time.Minute)); day >= 14 && certain && overdue != away {
 				t.Errorf("%s: on day %d at %d:30 the job is overdue: %t", tt.about, day, hour, overdue)
 			}
 		}
@@ -138,8 +146,8 @@ func TestMonthlyJob(t *testing.T) {
 	var stored election.Job
 	for month := range 14 {
 		first := time.Date(2027, time.February+time.Month(month), 1, 3, 0, 0, 0, time.UTC)
-		_, early := estimateNextCall(&stored, first)
-		if _, late := estimateNextCall(&stored, first.AddDate(0, 0, 6)); early || late != (month >= 2) {
+		_, early := estimateNextCall(&stored, time.Time{}, first)
+		if _, late := estimateNextCall(&stored, time.Time{}, first.AddDate(0, 0, 6)); early || late != (month >= 2) {
 			t.Errorf("overdue at the call of %v: %t; without it, six days later: %t", first, early, late)
 		}
 		recordJobCall(&stored, first)

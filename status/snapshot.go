@@ -25,8 +25,9 @@ type snapshot struct {
 	jobs             []kv.Entry // the runs of the elections that are jobs
 	reports          []kv.Entry // the progress reports of consumer groups
 	followers        jobFollowers
-	preemptions      []kv.Entry // the records of package preempt
-	coordinatorClaim kv.Entry   // the claim of the members' coordinator
+	pauses           map[string]electionrecord.Pause // by job
+	preemptions      []kv.Entry                      // the last one of each election
+	coordinatorClaim kv.Entry                        // the claim of the members' coordinator
 	// claims and sessions are keyed by PID. They cover only the PIDs that build needs, unless verifyLeases
 	// is set.
 	claims, sessions  map[string]kv.Entry

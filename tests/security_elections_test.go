@@ -51,6 +51,11 @@ func TestLimitedCandidateCannotRunAnotherJob(t *testing.T) {
 	if _, err := job(limited, "payroll").AskRun(ctx); !errors.Is(err, fabric.ErrPermission) || !strings.Contains(err.Error(), "payroll") {
 		t.Errorf("AskRun of another job = %v, want ErrPermission", err)
 	}
+	if _, err := job(limited, "payroll").PauseJob(ctx, 0, ""); !errors.Is(err, fabric.ErrPermission) {
+		t.Errorf("PauseJob of another job = %v, want ErrPermission", err)
+	}
+	natstest.Must(job(limited, "reports").PauseJob(ctx, 0, ""))(t)
+	natstest.Check(t, job(limited, "reports").ResumeJob(ctx))
 	// The signal alone, as earlier releases send it.
 	natstest.Check(t, inside.Host(limited).Signals.Signal("job-payroll", []byte(time.Time{}.Format(time.RFC3339Nano))))
 	for range 3 { // these runs take longer than the host would need to obey the signal

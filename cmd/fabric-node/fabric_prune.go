@@ -31,8 +31,9 @@ func newFabricPrune(a *cli.App) *cobra.Command {
 whose names contain a release number. Everything that they have stored is deleted too.
 Fencing tokens still rise if a name is used again.
 
-A job is kept while a host follows its schedule, and until the period of its last run is over.
-Consumer groups are always kept, because they would lose their progress: use consumer delete.
+A job is kept while a host follows its schedule, while it is paused, and until the period of
+its last run is over. Consumer groups are always kept, because they would lose their
+progress: use consumer delete.
 
 If the last leader of an election crashed, the first prune only ends its term, and the
 election counts as used at that time. To delete one object by name, use its delete
@@ -148,7 +149,7 @@ func pruneGroups(ctx context.Context, node *fabric.Node, olderThan time.Duration
 }
 
 // electionInUse reports whether an election has a leader, or is a job that is in use although its claim is idle: a process
-// follows its schedule, or its record keeps a crontab from running it again in the same period.
+// follows its schedule, or its record keeps a crontab from running it during a pause or twice in one period.
 func electionInUse(ctx context.Context, node *fabric.Node, name string) (bool, error) {
 	e, err := election.New(node, election.Config{Name: name})
 	if err != nil {
@@ -162,7 +163,10 @@ func electionInUse(ctx context.Context, node *fabric.Node, name string) (bool, e
 		return false, err
 	}
 	job, err := e.Job(ctx)
-	if errors.Is(err, election.ErrForeign) {
+	if err == nil {
+		err = e.CheckPause(ctx)
+	}
+	if errors.Is(err, election.ErrForeign) || errors.Is(err, election.ErrPaused) {
 		return true, nil
 	}
 	if err != nil || len(job.Runs) == 0 || !job.Since.IsZero() {

@@ -31,6 +31,12 @@ type Action string
 // RevokeLock means that the holders of the lock Name were asked to release it. Detail lists them.
 const RevokeLock Action = "revoke"
 
+// PauseJob and ResumeJob mean that the job Name was paused or resumed. The Detail of a pause has its duration and reason.
+const (
+	PauseJob  Action = "pause"
+	ResumeJob Action = "resume"
+)
+
 // A Record is the last action in a fabric.
 type Record struct {
 	Key    string `json:"key"`

@@ -9,10 +9,13 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/level"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 const (
+	// FollowerLevel is the lowest protocol level whose processes store follower records.
+	FollowerLevel = 4
 	// FollowerTTL is how long the server keeps a record. It only removes the records of processes that are gone: whether a
 	// follower is alive depends on its lease.
 	FollowerTTL = time.Hour
@@ -48,6 +51,8 @@ type Follower struct {
 	// Ended is zero while the process follows the schedule. Otherwise it is about when the process stopped, on the
 	// server's clock.
 	Ended time.Time
+	// Level is the highest protocol level that an active follower supports.
+	Level int
 }
 
 // Active reports whether the process follows the schedule now.
@@ -86,7 +91,7 @@ func ListFollowers(ctx context.Context, b *kv.Bucket, job string, now time.Time)
 		switch {
 		case f.Stopped:
 		case alive && session.Inc == f.Inc:
-			f.Ended = time.Time{}
+			f.Ended, f.Level = time.Time{}, level.Of(session.Level)
 		case claim.Stored.After(f.Ended): // the process left or was found dead then
 			f.Ended = claim.Stored
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -59,6 +60,13 @@ func TestGoldenLevel5Records(t *testing.T) {
 	}
 	if got, err := ParseProgress(goldenValue(t, g, "progress", progress)); err != nil || !reflect.DeepEqual(got, progress) {
 		t.Errorf("the progress is parsed as %+v, %v, want %+v", got, err, progress)
+	}
+
+	pause := Pause{Since: goldenTime, Until: goldenTime.Add(time.Hour), Reason: "moving the database", By: "ops", Resumed: true}
+	key := string(g.Bytes("pause-key", []byte(bucketkey.ElectionValue("backup", PauseValue))))
+	entry := natstest.Must(json.Marshal(lease.EntryRecord{Key: key, Token: 1, Text: new(string(goldenValue(t, g, "pause", pause)))}))(t)
+	if got, err := ParsePause(kv.Entry{Key: key, Rev: 7, Value: entry}); err != nil || got != pause {
+		t.Errorf("the pause is parsed as %+v, %v, want %+v", got, err, pause)
 	}
 
 	if name, number, ok := ParseSlot(string(g.Bytes("slot", []byte(SlotElection("backups", 2))))); name != "backups" || number != 2 || !ok {

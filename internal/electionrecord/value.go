@@ -10,6 +10,7 @@ const (
 	JobValue        = "fabric_runs"        // the runs and the schedule of a job; see [ParseJob]
 	ProgressValue   = "fabric_steps"       // a [Progress]
 	PreemptionValue = "fabric_preempt"     // a [Preemption]
+	PauseValue      = "fabric_pause"       // a [Pause]
 	RunRequestValue = "fabric_run_request" // see [StoreRunRequest]
 )
 

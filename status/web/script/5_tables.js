@@ -21,11 +21,14 @@ function jobRows(f) {
   const failed = j => ['failed', 'given up', 'missed'].includes(j.result)
   const troubled = namesWithProblems(f)
   const jobs = shortList(f.jobs, {
-    noun: 'jobs', limit: maxListedJobs, textsOf: j => [j.name, resultTexts[j.result] ?? j.result, j.by, ...(j.hosts ?? []).map(h => h.pid)],
-    priority: j => failed(j) || j.overdue || troubled.has(j.name) ? 2 : j.result === 'running' ? 1 : 0,
+    noun: 'jobs', limit: maxListedJobs, textsOf: j => [j.name, resultTexts[j.result] ?? j.result, j.paused ? 'paused' : '', j.by, ...(j.hosts ?? []).map(h => h.pid)],
+    priority: j => failed(j) || j.overdue || troubled.has(j.name) ? 2 : j.paused || ['running', 'retrying'].includes(j.result) ? 1 : 0,
   })
   const ago = t => formatAge(t) + ' ago'
   const next = j => {
+    const left = t => formatDuration(Math.max(Date.parse(t) - serverNow(), 0))
+    if (j.paused) return j.paused.until ? 'paused for ' + left(j.paused.until) : 'paused'
+    if (j.retry_at) return 'retry in ' + left(j.retry_at)
     if (j.overdue) return 'overdue'
     if (j.no_host) return 'no host'
     if (!j.next) return ''
@@ -34,7 +37,9 @@ function jobRows(f) {
   }
   return tableRows(jobs, j => keyed(el('tr', '',
     td('', j.name),
-    td(failed(j) ? 'nobody' : j.slow ? 'full' : '', resultTexts[j.result] ?? j.result, j.failure ? ': ' : '', isolated(j.failure)),
+    td(failed(j) ? 'nobody' : j.slow || j.leftovers_killed || j.retry_at ? 'full' : '', resultTexts[j.result] ?? j.result, j.failure ? ': ' : '', isolated(j.failure),
+      j.leftovers_killed ? ', but leftovers killed' : '', j.skipped ? el('span', 'soft', ', next run skipped') : '',
+      j.paused?.reason ? el('div', 'soft', 'paused: ', isolated(j.paused.reason)) : ''),
     td('wide tight', j.by),
     td('tight', j.began ? ago(j.began) : ''),
     td('wide tight', j.ended ? formatDuration(Date.parse(j.ended) - Date.parse(j.began)) : ''),

@@ -41,7 +41,9 @@ func (s *supervisor) useJobDefaults(connectTimeout time.Duration) {
 func (s *supervisor) runAttempt(ctx context.Context, term *election.Term, more ...string) error {
 	run := term.Run()
 	if run.Attempt > 1 {
-		s.app.Note("attempt %d: the previous process crashed while it ran %s", run.Attempt, s.name)
+		s.app.Note("attempt %d: the previous process crashed while it ran %s", run.Retry+run.Attempt, s.name)
+	} else if run.Retry > 0 {
+		s.app.Note("attempt %d: retrying %s after a failure", run.Retry+1, s.name)
 	}
 	if term.Number() == 1 {
 		s.warnOfSimilarFabric(ctx)

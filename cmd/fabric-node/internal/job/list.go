@@ -101,9 +101,21 @@ func listJobs(ctx context.Context, a *cli.App) error {
 		if len(j.Hosts) > 0 || j.NoHost {
 			hosts = strconv.Itoa(len(j.Hosts))
 		}
-		t.Add(j.Name, formatTime(j.Began, shortTimeLayout), formatElapsed(j.Began, j.Ended), j.By, hosts, formatTime(j.Next, shortTimeLayout), j.Outcome())
+		next := formatTime(j.Next, shortTimeLayout)
+		switch {
+		case j.Paused != nil:
+			next = "paused"
+		case j.Result == status.Retrying:
+			next = formatTime(j.RetryAt, shortTimeLayout)
+		}
+		t.Add(j.Name, formatTime(j.Began, shortTimeLayout), formatElapsed(j.Began, j.Ended), j.By, hosts, next, j.Outcome())
 	}
 	err = a.List(t)
+	for _, j := range o.Jobs {
+		if j.Paused != nil && err == nil { // on a line of its own, because the table has no room for a reason
+			_, err = fmt.Fprintf(a.Stdout, "%s is paused %s\n", j.Name, screen.OneLine(describePause(*j.Paused)))
+		}
+	}
 	for _, p := range o.Problems {
 		a.Note("%s; see: %s", p.Text, a.CompleteAdvice(p.Next))
 	}
@@ -178,6 +190,9 @@ func runsTable(o runsObject) *screen.Table {
 		case result == "crashed":
 			result += ": its process was killed or lost its lease"
 		}
+		if !r.RetryAt.IsZero() {
+			result += fmt.Sprintf("; retry after %v", r.RetryAt.Sub(r.Ended).Round(time.Second))
+		}
 		if r.LeftoversKilled {
 			result += ", but processes that it left behind were killed"
 		}
@@ -192,7 +207,10 @@ func runsTable(o runsObject) *screen.Table {
 		if r.By != "" && r.By != host {
 			host += " (" + r.By + ")"
 		}
-		t.Add(formatTime(r.Began, time.DateTime), formatElapsed(r.Began, ended), host, r.Attempt, result)
+		t.Add(formatTime(r.Began, time.DateTime), formatElapsed(r.Began, ended), host, r.Retry+r.Attempt, result)
+		if !r.Skipped.IsZero() {
+			t.Add(formatTime(r.Skipped, time.DateTime), "", "", "", "skipped: the run above was in progress")
+		}
 	}
 	return t
 }
@@ -212,7 +230,12 @@ func describeJob(j *status.Job) []labeledLine {
 		}
 		lines = append(lines, labeledLine{"Host", text})
 	}
-	lines = append(lines, labeledLine{"Next run", formatTime(j.Next, time.DateTime+" MST")})
+	if j.Paused != nil {
+		lines = append(lines, labeledLine{"Paused", describePause(*j.Paused)})
+	} else {
+		lines = append(lines, labeledLine{"Retry", formatTime(j.RetryAt, zonedTimeLayout)})
+	}
+	lines = append(lines, labeledLine{"Next run", formatTime(j.Next, zonedTimeLayout)})
 	for _, rival := range j.Rivals {
 		lines = append(lines, labeledLine{"Skipped", rival + ", because it has the same name"})
 	}
@@ -234,6 +257,9 @@ func NoteProblems(a *cli.App, problems []status.Problem) {
 
 // shortTimeLayout is a layout of times that leaves room for the result in 80 columns.
 const shortTimeLayout = "Jan _2 15:04"
+
+// zonedTimeLayout is the layout of a time outside a table.
+const zonedTimeLayout = time.DateTime + " MST"
 
 // formatTime returns t in the time zone of this host, or "" if t is zero.
 func formatTime(t time.Time, layout string) string {

@@ -19,10 +19,10 @@ import (
 
 // New returns the command job, with its verbs.
 func New(a *cli.App) *cobra.Command {
-	return cli.NewNoun("job", "List, show, run, cancel and delete jobs",
+	return cli.NewNoun("job", "List, show, run, cancel, pause and delete jobs",
 		`A job is a command that one of several hosts runs, on a schedule (fabric-node cron) or
 once per period (fabric-node lead --once).`,
-		newList(a), newShow(a), newRun(a), newCancel(a), newDelete(a))
+		newList(a), newShow(a), newRun(a), newCancel(a), newPause(a), newResume(a), newDelete(a))
 }
 
 func newList(a *cli.App) *cobra.Command {
@@ -44,8 +44,8 @@ func newShow(a *cli.App) *cobra.Command {
 		Use:   "show NAME",
 		Short: "Show a job's schedule, hosts and last ten runs",
 		Long: `Show the command, schedule, time zone and hosts of the job NAME, and its last ten runs in
-this machine's time zone. ATTEMPT rises with each crash, and restarts at 1 when the command
-writes a new checkpoint. The exit code is 4 if there is no such job.`,
+this machine's time zone. ATTEMPT counts the failed attempts of a run, and its crashes since
+the last new checkpoint. The exit code is 4 if there is no such job.`,
 		Example: `  fabric-node job show -k shop backup`,
 		Args:    cli.Exactly(1, 1, "NAME"),
 		RunE:    a.OneShot(func(ctx context.Context, args []string) error { return showJob(ctx, a, args[0]) }),
@@ -57,7 +57,7 @@ func newRun(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run [flags] " + runUsage,
 		Short: "Run a job now, and wait for the result",
-		Long: `Run the job NAME now, whether it is due or not, and wait until it ends.
+		Long: `Run the job NAME now, even if it is paused or not due, and wait until it ends.
 
 A job of fabric-node cron runs on one of the hosts that follow its schedule, and its output
 stays there. A job of lead --once runs here, with the command that this user last gave it
@@ -140,7 +140,7 @@ func newDelete(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "delete NAME",
 		Short: "Delete a retired job, with its runs and warnings",
-		Long: `Delete the job NAME, with its runs, its checkpoint and its warnings. First stop the
+		Long: `Delete the job NAME, with its runs, checkpoint, pause and warnings. First stop the
 processes that follow its schedule, and remove it from all crontabs: a later lead --once
 would create the job again and run it at once. Fencing tokens still rise if the name is used
 again.

@@ -47,6 +47,8 @@ type flags struct {
 	embedded  server.Flags
 
 	requireSuccess bool
+	overlap        string
+	retries        retryFlags
 }
 
 // A supervisor runs the user's command for one invocation of lead, cron or lock.
@@ -90,6 +92,9 @@ func (s *supervisor) checkFlags(fs *pflag.FlagSet) error {
 		return err
 	}
 	s.grace.Loss = min(s.grace.Loss, maxMargin-process.KillTime)
+	if err := s.retries.check(fs, s.isJob); err != nil {
+		return err
+	}
 	switch {
 	case s.wait < 0:
 		return exit.Usagef("--wait %v: it cannot be negative", s.wait)
@@ -111,6 +116,8 @@ func (s *supervisor) checkFlags(fs *pflag.FlagSet) error {
 		return exit.Usagef("--label %q is not valid UTF-8: convert it, or use ASCII", s.label)
 	case s.retry && s.stdin:
 		return exit.Usagef("--retry and --stdin: the input can be read only once")
+	case s.retries.attempts > 1 && s.stdin:
+		return exit.Usagef("--attempts and --stdin: the input can be read only once; let COMMAND open a file instead")
 	case s.stdin && screen.IsTerminal(s.app.Stdin):
 		return exit.Usagef("--stdin: a terminal cannot be passed on to another process group; use a file or a pipe")
 	}
@@ -231,6 +238,10 @@ func (s *supervisor) createElections() error {
 	}
 	if s.isJob {
 		cfg.Command = s.commandLabel()
+		cfg.Attempts, cfg.Backoff, cfg.MaxBackoff = s.retries.attempts, s.retries.backoff, s.retries.maxBackoff
+	}
+	if s.overlap == "skip" {
+		cfg.Overlap = election.OverlapSkip
 	}
 	for _, cfg.Name = range s.electionNames() {
 		e, err := election.New(s.member.Node(), cfg)

@@ -13,9 +13,7 @@ import (
 const maxListedJobs = 20
 
 func jobNeedsAttention(j status.Job) bool {
-
-	return j.Result.Bad() || j.Overdue || j.NoHost || j.ScheduleConflict || j.Slow
-
+	return j.Result.Bad() || j.Result == status.Retrying || j.Overdue || j.NoHost || j.ScheduleConflict || j.Slow || j.LeftoversKilled || j.Paused != nil
 }
 
 // jobsByUrgency returns a copy of jobs, with those that need attention first.
@@ -50,6 +48,12 @@ func jobsTable(f *status.Fabric, all bool) *screen.Table {
 // nextRunText says when a job is next due.
 func nextRunText(f *status.Fabric, j status.Job) string {
 	switch {
+	case j.Paused != nil && j.Paused.Until.IsZero():
+		return "paused"
+	case j.Paused != nil:
+		return "paused for " + screen.Age(j.Paused.Until.Sub(f.Time))
+	case j.Result == status.Retrying:
+		return "retry in " + screen.Age(max(j.RetryAt.Sub(f.Time), 0))
 	case j.Overdue:
 		return "overdue"
 	case j.Next.IsZero():

@@ -1,0 +1,248 @@
+package election
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/actionrecord"
+	"github.com/natsfabric/natsfabric/internal/advice"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/level"
+	"github.com/natsfabric/natsfabric/internal/pause"
+)
+
+// A JobPause describes a pause that [Election.PauseJob] has begun. Its times are on the server's clock.
+type JobPause struct {
+	Since time.Time `json:"since"`
+	// Until is when the pause ends by itself. It is zero if the pause lasts until [Election.ResumeJob].
+	Until time.Time `json:"until,omitzero"`
+	// Reason is the operator's text. Do not trust it as markup.
+	Reason string `json:"reason,omitempty"`
+	// By names the process that paused the job: its PID if the user chose one, and otherwise its host name.
+	By string `json:"by,omitempty"`
+}
+
+func jobPauseOf(p electionrecord.Pause) JobPause {
+	return JobPause{Since: p.Since, Until: p.Until, Reason: p.Reason, By: p.By}
+}
+
+// PauseJob keeps the job from starting on any process for the duration d, or until [Election.ResumeJob] if d is 0. reason
+// is UTF-8 of up to 256 bytes, which every observer can read. The pause is stored, so it outlasts the job's processes.
+// Pausing a paused job replaces its end and its reason.
+//
+// A run that is in progress, or is just starting, continues. If it is interrupted, it is resumed after the pause.
+// [Election.RunNow] and [Election.AskRun] still work. [Election.Once] returns a [*PausedError]. [Election.Each] skips the
+// times that pass: they are neither missed nor made up, and after the pause the job waits for its next time.
+//
+// Releases before 0.5.0 ignore a pause. If a process of such a release follows the job's schedule, PauseJob changes
+// nothing, and its error names that process and wraps [errors.ErrUnsupported]. Processes that call Once cannot be seen
+// between their calls, so for such a job PauseJob logs a warning, unless the fabric's level keeps those releases out.
+//
+// The error wraps [ErrNoElection] if there is no such job, and [ErrConfig] if d or reason is invalid. The node needs
+// [fabric.RoleCandidate] with the permissions for this election, and may be passive.
+func (e *Election) PauseJob(ctx context.Context, d time.Duration, reason string) (JobPause, error) {
+	switch {
+	case d < 0:
+		return JobPause{}, e.publicError(fmt.Errorf("%w: the duration of a pause cannot be negative, and is %v", ErrConfig, d))
+	case len(reason) > maxTextBytes || !utf8.ValidString(reason):
+		return JobPause{}, e.publicError(fmt.Errorf("%w: the reason for a pause must be UTF-8 of up to %d bytes", ErrConfig, maxTextBytes))
+	case e.host.Session.OwnOnly():
+		return JobPause{}, e.publicError(fabric.ErrNotCandidate)
+	}
+	job, err := e.Job(ctx)
+	if err != nil {
+		return JobPause{}, err
+	}
+	if job.Since.IsZero() && len(job.Runs) == 0 {
+		return JobPause{}, e.publicError(fmt.Errorf("%w: it has no job to pause", ErrNoElection))
+	}
+	confirmed, err := e.checkHostsObservePause(ctx, job)
+	if err != nil {
+		return JobPause{}, e.publicError(err)
+	}
+	stored, _, err := e.updatePause(ctx, func(p *electionrecord.Pause, now time.Time) bool {
+		if !p.ActiveAt(now) { // otherwise a script that repeats the call would hide how long the job has not run
+			p.Since = now
+		}
+		p.Until, p.Reason, p.By, p.Resumed = time.Time{}, reason, e.callerName(), false
+		if d > 0 {
+			p.Until = now.Add(d)
+		}
+		return true
+	})
+	if err != nil {
+		return JobPause{}, e.publicError(fmt.Errorf("pause the job: %w", err))
+	}
+	if !confirmed {
+		e.cfg.Logger.Warn("crontabs that use a release before 0.5.0 ignore the pause, and cannot be seen between their runs; "+
+			"once all are upgraded, raise the fabric's level to end this warning", "election", e.cfg.Name,
+			"next", advice.For(e.node.Cluster(), e.node.Env()).Command("fabric edit --level %d", electionrecord.PauseLevel))
+	}
+	e.recordAction(ctx, actionrecord.PauseJob, describePause(d, reason))
+	return jobPauseOf(stored), nil
+}
+
+// describePause returns what the history says about a pause after the job's name, such as "for 2h0m0s: new disks".
+func describePause(d time.Duration, reason string) string {
+	text := "until it is resumed"
+	if d > 0 {
+		text = "for " + d.String()
+	}
+	if reason != "" {
+		text += ": " + reason
+	}
+	return text
+}
+
+// ResumeJob ends the job's pause. It does nothing if the job is not paused. The node needs the same permissions as for
+// [Election.PauseJob].
+func (e *Election) ResumeJob(ctx context.Context) error {
+	if e.host.Session.OwnOnly() {
+		return e.publicError(fabric.ErrNotCandidate)
+	}
+	_, written, err := e.updatePause(ctx, func(p *electionrecord.Pause, now time.Time) bool {
+		if !p.ActiveAt(now) {
+			return false
+		}
+		p.Until, p.Resumed = now, true
+		return true
+	})
+	if err != nil {
+		return e.publicError(fmt.Errorf("resume the job: %w", err))
+	}
+	if written {
+		_ = e.host.Signals.Signal(runSignalKind(e.cfg.Name), []byte(resumedSignal)) // only a hint: see pausePollInterval
+		e.recordAction(ctx, actionrecord.ResumeJob, "")
+	}
+	return nil
+}
+
+// CheckPause returns a [*PausedError] if the job is paused now, and nil if it is not. It also works on a passive node.
+func (e *Election) CheckPause(ctx context.Context) error {
+	p, _, now, err := e.readPauseAndClock(ctx)
+	switch {
+	case errors.Is(err, kv.ErrNoBucket):
+		return nil
+	case err != nil:
+		return e.publicError(err)
+	case p.ActiveAt(now):
+		return e.pausedError(p)
+	}
+	return nil
+}
+
+func (e *Election) pausedError(p electionrecord.Pause) error {
+	return &PausedError{Election: e.cfg.Name, Pause: jobPauseOf(p)}
+}
+
+// readPauseAndClock reads the job's last pause with its revision, and the server's clock. It sends both requests at once.
+func (e *Election) readPauseAndClock(ctx context.Context) (p electionrecord.Pause, rev uint64, now time.Time, err error) {
+	bucket := e.host.Session.Bucket()
+	var entry kv.Entry
+	err = kv.Each(ctx, 2, func(ctx context.Context, i int) (err error) {
+		if i == 0 {
+			entry, err = bucket.Get(ctx, bucketkey.ElectionValue(e.cfg.Name, electionrecord.PauseValue))
+		} else {
+			now, err = bucket.Clock(ctx)
+		}
+		return err
+	})
+	if err == nil {
+		p, err = electionrecord.ParsePause(entry)
+	}
+	return p, entry.Rev, now, err
+}
+
+// updatePause applies change to the pause, and stores the result by compare-and-set if change returns true. It retries
+// after a conflict or an unknown outcome, so change must be idempotent. written reports whether a write was sent.
+func (e *Election) updatePause(ctx context.Context, change func(p *electionrecord.Pause, now time.Time) bool) (_ electionrecord.Pause, written bool, _ error) {
+	for n := 0; ; n++ {
+		p, rev, now, err := e.readPauseAndClock(ctx)
+		if err != nil || !change(&p, now) {
+			return p, written, err
+		}
+		value, err := json.Marshal(p)
+		if err != nil {
+			return p, written, err
+		}
+		written = true
+		err = e.host.Session.PutUnfenced(ctx, bucketkey.ElectionValue(e.cfg.Name, electionrecord.PauseValue), rev, value, 0)
+		if !errors.Is(err, kv.ErrRefused) && !errors.Is(err, kv.ErrBusy) && !errors.Is(err, kv.ErrUnknown) {
+			return p, written, err
+		}
+		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
+			return p, written, errors.Join(waitErr, err)
+		}
+	}
+}
+
+// recordAction adds an operator's action on the job to the fabric's history.
+func (e *Election) recordAction(ctx context.Context, action actionrecord.Action, detail string) {
+	if err := actionrecord.Store(ctx, e.host.Session, actionrecord.Record{Action: action, Name: e.cfg.Name, Detail: detail}); err != nil {
+		e.cfg.Logger.Warn("the change is stored, but the history may not show it", "election", e.cfg.Name, "err", err)
+	}
+}
+
+// checkHostsObservePause returns an error that names the running processes that would ignore a pause of job. confirmed is
+// false if there may be others that cannot be seen.
+func (e *Election) checkHostsObservePause(ctx context.Context, job Job) (confirmed bool, err error) {
+	open, err := e.host.Session.Bucket().Get(ctx, bucketkey.Open)
+	if err != nil || kv.LevelOf(open) >= electionrecord.PauseLevel {
+		return err == nil, err
+	}
+	if job.Since.IsZero() {
+		return false, nil
+	}
+	followers, err := e.activeFollowers(ctx)
+	if err != nil {
+		return false, err
+	}
+	var older []string
+	for _, f := range followers {
+		if f.Level < electionrecord.PauseLevel {
+			older = append(older, f.PID+" on "+f.Host)
+		}
+	}
+	if len(older) > 0 {
+		return false, fmt.Errorf("%w: a release before 0.5.0 follows the schedule, and would ignore the pause: %s",
+			errors.ErrUnsupported, strings.Join(older, ", "))
+	}
+	older, err = e.unrecordedCandidates(ctx)
+	if err == nil && len(older) > 0 {
+		err = fmt.Errorf("%w: a release before 0.4.0 may follow the schedule without saying so, and would ignore the pause: %s",
+			errors.ErrUnsupported, strings.Join(older, ", "))
+	}
+	return err == nil, err
+}
+
+// unrecordedCandidates names the running processes that may lead, and are too old to record which schedules they follow.
+func (e *Election) unrecordedCandidates(ctx context.Context) (names []string, err error) {
+	bucket := e.host.Session.Bucket()
+	sessions, err := bucket.List(ctx, bucketkey.AllSessions)
+	if err != nil {
+		return nil, err
+	}
+	for _, entry := range sessions {
+		s, err := lease.ParseSession(entry)
+		if err != nil || s.OwnOnly || level.Of(s.Level) >= electionrecord.FollowerLevel {
+			continue
+		}
+		_, alive, err := lease.AliveAs(ctx, bucket, s.PID)
+		if err != nil {
+			return nil, err
+		}
+		if alive {
+			names = append(names, s.PID+" on "+s.Host)
+		}
+	}
+	return names, nil
+}

@@ -1,0 +1,185 @@
+package election
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// selectSchedule decides whose schedule is in effect, and reports whether it is sched. The running process that started
+// last decides. One that has just started knows that without reading the others' records.
+func (rec *jobRecord) selectSchedule(now time.Time, sched scheduleState) (own bool) {
+	switch {
+	case sched.id == "" || sched.id == rec.Schedule:
+		return true
+	case rec.Schedule == "": // a new job, or a record of an older release: decideScheduled compares Next instead
+		rec.changed = rec.changed || sched.justStarted
+	case sched.justStarted:
+		rec.Inherited, rec.changed = time.Time{}, true
+		if next, err := rec.nextDue(sched); err != nil || !next.Equal(rec.Next) {
+			rec.Since = now
+		}
+	default:
+		newest, followed := sched.compareFollowers(rec.Schedule)
+		if !newest {
+			return false
+		}
+		rec.takeOverSchedule(now, sched, followed)
+	}
+	rec.Schedule = sched.id
+	return true
+}
+
+// takeOverSchedule changes the record from another schedule to sched. So that no run is lost, the job still runs at the
+// other schedule's next time if that comes first. The exception is a future time of a schedule that is still followed:
+// its processes only stood in for this one, and their run would be an additional one.
+func (rec *jobRecord) takeOverSchedule(now time.Time, sched scheduleState, followed bool) {
+	// The process may have woken up for a time of its own schedule, which has then just passed.
+	rec.Since, rec.Inherited, rec.changed = latestTime(rec.Since, now.Add(-standbyInterval)), time.Time{}, true
+	keepNext := !rec.Next.IsZero() && !(followed && rec.Next.After(now))
+	if next, err := rec.nextDue(sched); keepNext && (err != nil || rec.Next.Before(next)) {
+		rec.Inherited = rec.Next
+	} else {
+		rec.Next = next
+	}
+}
+
+// decideScheduled decides whether the job is due at now, and records missed and skipped times. Only
+// sched.compareFollowers does I/O.
+func (rec *jobRecord) decideScheduled(now time.Time, sched scheduleState) (run Run, due bool, err error) {
+	if rec.Since.IsZero() {
+		rec.Since, rec.changed = now, true
+	}
+	own, paused := rec.selectSchedule(now, sched), rec.pause.ActiveAt(now)
+	var last Run // as it was stored
+	if len(rec.Runs) > 0 {
+		last = *rec.lastRun()
+	}
+	if rec.Resumable() && !paused {
+		if run, due = rec.resumeOrGiveUp(now, sched, own); due {
+			return run, true, nil
+		}
+	}
+	next := rec.Next
+	if own {
+		if next, err = rec.updateNext(now, sched, last); err != nil {
+			return Run{}, false, err
+		}
+	}
+	requested := sched.requestedAfter != nil && sched.requestedAfter.Equal(last.Began)
+	retryDelay, canRetry := rec.retryDelay(now, next, sched.retrier)
+	switch {
+	case own && !paused && !next.After(now):
+		rec.Next = sched.Next(now.UTC())
+		return Run{Began: now, Due: next, Attempt: 1}, true, nil
+	case requested && (next.After(now) || own):
+		if own {
+			rec.Next = sched.Next(now.UTC())
+		}
+		return rec.manualRun(now), true, nil
+	case paused && rec.pause.Until.IsZero():
+		return Run{wait: pausePollInterval}, false, nil
+	case paused:
+		return Run{wait: min(rec.pause.Until.Sub(now), pausePollInterval)}, false, nil
+	case canRetry && retryDelay == 0:
+		return last.retryAt(now), true, nil
+	case canRetry:
+		return Run{wait: min(retryDelay, standbyInterval)}, false, nil
+	case own:
+		return Run{wait: min(next.Sub(now), clockCheckInterval)}, false, nil
+	}
+	// A process that stands by checks again just after the next time, so that it is a candidate while the job runs.
+	return Run{wait: min(next.Sub(now).Abs()+time.Second, standbyInterval)}, false, nil
+}
+
+// resumeOrGiveUp returns the run that resumes the last one, which was interrupted. If that is too long ago and the job
+// has been due since, it marks the run as failed instead.
+func (rec *jobRecord) resumeOrGiveUp(now time.Time, sched scheduleState, own bool) (run Run, due bool) {
+	last := rec.lastRun()
+	seen := latestTime(last.Due, last.Began, last.Interrupted, rec.pause.EndedBy(now))
+	if next := sched.Next(seen.UTC()); seen.Before(now.Add(-sched.maxLate)) && !next.IsZero() && !next.After(now) {
+		last.Ended, last.Failure, rec.changed, rec.reportLast = now, "its process stopped, and no host resumed the run in time", true, true
+		return Run{}, false
+	}
+	run = last.resumeAt(now)
+	if own {
+		rec.Next = sched.Next(latestTime(rec.Since, run.coversUntil()).UTC())
+	}
+	return run, true
+}
+
+// updateNext returns the time for which the job runs next, which may have passed. On the way it records the times that
+// are skipped or missed, and a change of the schedule. last is the last run as it was stored, or the zero Run.
+func (rec *jobRecord) updateNext(now time.Time, sched scheduleState, last Run) (next time.Time, err error) {
+	next, err = rec.nextDue(sched)
+	if end := rec.pause.EndedBy(now); err == nil && !next.After(end) {
+		if len(rec.Runs) > 0 {
+			rec.lastRun().RetryAt = time.Time{} // the retries ended when the job was due
+		}
+		next, err = rec.skipTimesUntil(end, sched)
+	}
+	if err == nil && (last.Canceled || sched.overlap == OverlapSkip) && last.Attempt > 0 && !next.After(last.Ended) {
+		rec.lastRun().Skipped, rec.reportSkip = next, true
+		next, err = rec.skipTimesUntil(last.Ended, sched)
+	}
+	if sched.justStarted && err == nil && !next.Equal(rec.Next) {
+		if rec.Next.After(last.Began) { // the schedule was changed; a run of RunNow can leave an older Next behind
+			rec.Since = now
+			next, err = rec.nextDue(sched)
+		}
+		rec.Next, rec.changed = next, true
+	}
+	missedBefore := now.Add(-sched.maxLate)
+	if err != nil || rec.pause.ActiveAt(now) || !next.Before(missedBefore) || !last.Ended.Before(missedBefore) {
+		return next, err
+	}
+	if late := sched.Next(missedBefore.UTC()); !late.IsZero() && !late.After(now) {
+		return late, nil
+	}
+	rec.Runs = append(rec.Runs, Run{Due: next, Began: now, Ended: now, Failure: "missed: no host was running in time"})
+	rec.changed, rec.reportLast = true, true
+	if next, err = rec.nextDue(sched); err == nil {
+		rec.Next = next
+	}
+	return next, err
+}
+
+// skipTimesUntil leaves out all times of the schedule up to end, and returns the next one. It moves Since, so that
+// processes of earlier releases leave them out too.
+func (rec *jobRecord) skipTimesUntil(end time.Time, s Schedule) (next time.Time, err error) {
+	rec.Since, rec.Inherited, rec.changed = end, time.Time{}, true
+	rec.Next, err = rec.nextDue(s)
+	return rec.Next, err
+}
+
+// coversUntil returns the time up to which r counts for all times of the schedule. That is when its first attempt began: a
+// resumed run skips the finished steps, so it cannot count for a time that has passed since. A manual run counts from
+// its own start, because it may continue a job that failed days ago.
+func (r Run) coversUntil() time.Time {
+	if r.Manual {
+		return latestTime(r.Due, r.Began)
+	}
+	return latestTime(r.Due, r.First())
+}
+
+// nextDue returns the first time of the schedule that no run covers.
+func (rec *jobRecord) nextDue(s Schedule) (time.Time, error) {
+	var covered time.Time
+	if last := rec.lastRun(); last != nil {
+		covered = last.coversUntil()
+	}
+	if rec.Inherited.After(covered) {
+		return rec.Inherited, nil
+	}
+	after := latestTime(rec.Since, covered)
+	next := s.Next(after.UTC())
+	switch {
+	case next.IsZero():
+		return next, ErrNoTime
+	case !next.After(after):
+		return next, fmt.Errorf("%w: Next(%v) is %v", ErrConfig, after, next)
+	}
+	return next, nil
+}
+
+func latestTime(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }

@@ -1,0 +1,71 @@
+package election_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// Two hosts run a job every minute. It hangs until 200 s after midnight, and is fast from then on.
+func TestTimesThatPassDuringARun(t *testing.T) {
+	natstest.Slow(t)
+	skip := election.Config{Overlap: election.OverlapSkip}
+	for name, tt := range map[string]struct {
+		cfg     election.Config
+		result  error // of the first attempt
+		script  func(h *jobHosts)
+		results string
+		starts  string // not checked if it is empty
+		skipped bool   // a run records that the time 120 was skipped
+	}{
+		"are queued by default": {election.Config{}, nil, func(*jobHosts) {}, "ok ok ok", "60 200 240", false},
+		"are skipped":           {skip, nil, func(*jobHosts) {}, "ok ok", "60 240", true},
+		"do not end the retries if they are skipped": {
+			election.Config{Overlap: election.OverlapSkip, Attempts: 2}, errDiskFull, func(*jobHosts) {}, "failed ok ok", "60 210 240", true,
+		},
+		"end the retries if they are queued": {election.Config{Attempts: 2}, errDiskFull, func(*jobHosts) {}, "failed ok ok", "60 200 240", false},
+		"are skipped across a crash":         {skip, nil, func(h *jobHosts) { h.crashLastRunner() }, "crashed ok ok", "", true},
+		"are skipped across an outage of NATS": {
+			skip, nil, func(h *jobHosts) { h.at(198); h.server.Stop(); h.at(204); h.server.Start() }, "ok ok", "60 240", true,
+		},
+		"are skipped across a deployment": {
+			skip, nil, func(h *jobHosts) { h.stopAll(); h.follow("c") }, "interrupted ok ok", "60 130 240", true,
+		},
+		"leave nothing behind in a deleted job": {
+			skip, nil, func(h *jobHosts) { h.at(210); h.deleteJob(); h.follow("c") }, "ok", "60 240", false,
+		},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			midnight := time.Now()
+			var attempts atomic.Int32
+			h := newJobHosts(t, s, tt.cfg, func(ctx context.Context, term *election.Term) error {
+				var result error
+				if attempts.Add(1) == 1 {
+					result = tt.result
+				}
+				return workFor(200-time.Since(midnight)/time.Second, result)(ctx, term)
+			})
+			defer h.stopAll()
+			h.follow("a")
+			h.follow("b")
+			h.at(130)
+			tt.script(h)
+			h.at(250)
+			h.expectResults(tt.results)
+			if tt.starts != "" {
+				h.expectStarts(tt.starts)
+			}
+			skipped := false
+			for _, r := range h.runs() {
+				skipped = skipped || r.Skipped.Equal(midnight.Add(120*time.Second))
+			}
+			if skipped != tt.skipped {
+				t.Errorf("the runs are %+v, want a skipped time: %t", h.runs(), tt.skipped)
+			}
+		})
+	}
+}

@@ -1,0 +1,78 @@
+package status
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
+)
+
+const (
+	// forgottenPauseAge is the age at which a pause without an end is a problem. A forgotten one stops a job silently.
+	forgottenPauseAge = 7 * 24 * time.Hour
+	// pauseStartTolerance is how long after the start of a pause a run may still begin, because its host had already decided
+	// to start it.
+	pauseStartTolerance = 15 * time.Second
+)
+
+// readPauses reads the last pause of each job that has had one.
+func (r *reader) readPauses(ctx context.Context) (map[string]electionrecord.Pause, error) {
+	entries, err := r.bucket.List(ctx, bucketkey.ElectionValue("*", electionrecord.PauseValue))
+	pauses := map[string]electionrecord.Pause{}
+	for _, e := range entries {
+		if p, err := electionrecord.ParsePause(e); err == nil { // doctor reports a foreign record
+			name, _ := bucketkey.ElectionOf(e.Key)
+			pauses[name] = p
+		}
+	}
+	return pauses, err
+}
+
+// setPause applies the job's last pause p, which may be zero. No run is expected during a pause, or for a time within one.
+func (j *Job) setPause(p electionrecord.Pause, stored *election.Job, followers []electionrecord.Follower, now time.Time) {
+	j.pauseEnded = p.EndedBy(now)
+	switch {
+	case p.ActiveAt(now):
+		j.Paused = &election.JobPause{Since: p.Since.UTC(), Until: p.Until.UTC(), Reason: p.Reason, By: p.By}
+		j.Next, j.Overdue = time.Time{}, false
+		j.pauseIgnoredBy = hostIgnoringPause(p, stored.Runs, followers)
+	case j.pauseEnded.IsZero():
+	case stored.Since.IsZero():
+		j.Next, j.Overdue = estimateNextCall(stored, j.pauseEnded, now)
+	case !j.Next.IsZero() && !j.Next.After(j.pauseEnded): // no host has stored the next time yet
+		j.Next = time.Time{}
+		j.Overdue = j.Result != Running && now.Sub(newest(j.pauseEnded, j.Ended)) > jobLateTolerance
+	}
+}
+
+// hostIgnoringPause returns a host of an earlier release that follows the schedule, or else the host of the last regular
+// run if that began during the pause p. It returns "" if there is neither.
+func hostIgnoringPause(p electionrecord.Pause, runs []election.Run, followers []electionrecord.Follower) (host string) {
+	for _, f := range followers {
+		if f.Active() && f.Level < electionrecord.PauseLevel {
+			return cmp.Or(f.Host, f.PID)
+		}
+	}
+	for _, r := range runs {
+		if !r.Manual && r.Attempt > 0 && r.Began.Sub(p.Since) > pauseStartTolerance {
+			host = cmp.Or(r.By, r.Host, string(r.PID))
+		}
+	}
+	return host
+}
+
+// checkJobPause reports a pause that has no effect, or that may have been forgotten.
+func (f *Fabric) checkJobPause(j *Job) {
+	switch {
+	case j.Paused == nil:
+	case j.pauseIgnoredBy != "":
+		f.addJobProblem(CodeJobPauseIgnored, j, "upgrade or stop that host",
+			"%s is paused, but an earlier release%s ignores that", j.Name, onHost(j.pauseIgnoredBy))
+	case j.Paused.Until.IsZero() && f.Time.Sub(j.Paused.Since) >= forgottenPauseAge:
+		f.addJobProblem(CodeJobPauseForgotten, j, "pause it again with --for, or resume it: "+f.command("job resume %s", j.Name),
+			"%s has been paused for %s, and the pause has no end", j.Name, ago(f.Time.Sub(j.Paused.Since)))
+	}
+}
