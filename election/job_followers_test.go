@@ -72,13 +72,16 @@ func TestLastStartedHostDecidesAgainAfterAnOutage(t *testing.T) {
 	for name, tt := range map[string]struct {
 		from, to time.Duration // the outage, in seconds after midnight
 		server   bool          // the server is down, instead of the host's network
+		guests   bool          // nobody ends the session of a guest, so it resumes its incarnation
 		want     []time.Duration
 	}{
-		"between two runs":               {200, 260, false, []time.Duration{3, 8, 13}},
-		"the server is down":             {200, 260, true, []time.Duration{3, 8, 13}},
-		"at a time of the old schedule":  {200, 400, false, []time.Duration{3, 6, 8, 13}},
-		"at a time of its own schedule":  {400, 520, false, []time.Duration{3, 8, 13}},
-		"the server is down at its time": {400, 520, true, []time.Duration{3, 8, 13}},
+		"between two runs":               {200, 260, false, false, []time.Duration{3, 8, 13}},
+		"the server is down":             {200, 260, true, false, []time.Duration{3, 8, 13}},
+		"between two runs of guests":     {200, 260, false, true, []time.Duration{3, 8, 13}},
+		"the server of guests is down":   {200, 260, true, true, []time.Duration{3, 8, 13}},
+		"at a time of the old schedule":  {200, 400, false, false, []time.Duration{3, 6, 8, 13}},
+		"at a time of its own schedule":  {400, 520, false, false, []time.Duration{3, 8, 13}},
+		"the server is down at its time": {400, 520, true, false, []time.Duration{3, 8, 13}},
 	} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			midnight, ctx := time.Now(), within(t, 15*time.Minute)
@@ -92,7 +95,7 @@ func TestLastStartedHostDecidesAgainAfterAnOutage(t *testing.T) {
 					})
 				})
 			}
-			lease := func(c *fabric.Config) { c.Lease = 15 * time.Second }
+			lease := func(c *fabric.Config) { c.Lease, c.Guest = 15*time.Second, tt.guests }
 			older := follow(join(t, s, "older", lease), 1)
 			time.Sleep(30 * time.Second)
 			node, link := joinLink(t, s, "newer", lease)
