@@ -4,10 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -38,15 +35,6 @@ func withLocks(ctx context.Context, locks *lock.Locker, names []string, f func(c
 	return locks.Do(ctx, first, func(ctx context.Context, _ *lock.Lock) error {
 		return withLocks(ctx, locks, rest, f)
 	})
-}
-
-func TestGuideHasTheTestedRecipes(t *testing.T) {
-	guide, source := natstest.Must(os.ReadFile("../docs/locks.md"))(t), natstest.Must(os.ReadFile("recipe_test.go"))(t)
-	for _, name := range []string{"newReadWrite", "withLocks"} {
-		if recipe := regexp.MustCompile(`(?ms)^func ` + name + `\(.*?^}`).Find(source); recipe == nil || !strings.Contains(string(guide), string(recipe)) {
-			t.Errorf("docs/locks.md lacks %s as it is tested:\n%s", name, recipe)
-		}
-	}
 }
 
 func TestReadWriteRecipe(t *testing.T) {

@@ -151,7 +151,7 @@ func writeModule(t *testing.T, dir string) {
 }
 
 // goTestFlags are the flags of go test itself that the documents use.
-var goTestFlags = []string{"run", "bench", "benchtime", "count", "timeout", "v", "race"}
+var goTestFlags = []string{"run", "skip", "bench", "benchtime", "count", "timeout", "v", "race"}
 
 // TestTestCommands checks that every go test command in a document selects something, and
 // that the packages have the flags it gives.

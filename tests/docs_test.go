@@ -46,7 +46,7 @@ func (b block) fileName() string {
 }
 
 // excerptComment matches the first line of a block that quotes a file of an example.
-var excerptComment = regexp.MustCompile(`^// (examples/[\w/]+\.go)\n`)
+var excerptComment = regexp.MustCompile(`^// ((?:examples|lock)/[\w/]+\.go)\n`)
 
 // excerpt returns the path of the file that a block quotes, and the quoted lines. For other blocks, path is "".
 func (b block) excerpt() (path, lines string) {
