@@ -178,7 +178,7 @@ func (c *Challenger) awaitExpiry(ctx context.Context, alive func() error) error 
 			entries, _ := c.silenceRecord.Take()
 			for _, e := range entries {
 				c.silenceRecordRev = e.Rev
-				c.adoptSilence(e)
+				c.adoptSilence(e, s.b.Age(e))
 			}
 		case <-timer.C:
 		}

@@ -34,9 +34,12 @@ func parseSilence(e kv.Entry) (r silenceRecord, err error) {
 }
 
 // adoptSilence continues the silence that another challenger has stored in e, if that is longer than the one that c has
-// seen. e must come from a read, because change notifications can be forged.
-func (c *Challenger) adoptSilence(e kv.Entry) {
-	if r, err := parseSilence(e); err == nil && r.Inc == c.inc {
+// seen. e must come from a read, because change notifications can be forged. age is the estimated age of e.
+//
+// An old record is ignored, because an outage that this process has not seen may have followed it. The holder must then
+// get a whole lease in which to renew.
+func (c *Challenger) adoptSilence(e kv.Entry, age time.Duration) {
+	if r, err := parseSilence(e); err == nil && r.Inc == c.inc && age <= outageThreshold(c.silence.lease) {
 		c.silence.Extend(r.Rev, e.Seen.Add(-time.Duration(r.SilentMS)*time.Millisecond))
 	}
 }

@@ -31,10 +31,25 @@ func TestChallengerAdoptsOnlyTheSilenceOfItsRevision(t *testing.T) {
 		{"another key", silenceRecord{"x", 7, 10, 3000}, time.Second},
 		{"overflow", silenceRecord{key, 7, 10, 1 << 62}, time.Second},
 	} {
-		c := Challenger{pid: "a", inc: 7, silence: Silence{rev: 10, since: now.Add(-time.Second)}}
-		c.adoptSilence(kv.Entry{Key: key, Rev: 11, Value: encode(row.record), Seen: now})
+		c := Challenger{pid: "a", inc: 7, silence: Silence{rev: 10, since: now.Add(-time.Second), lease: 5 * time.Second}}
+		c.adoptSilence(kv.Entry{Key: key, Rev: 11, Value: encode(row.record), Seen: now}, 0)
 		if got := now.Sub(c.silence.since); got != row.want {
 			t.Errorf("%s: the silence is %v, want %v", row.name, got, row.want)
 		}
+	}
+}
+
+func TestSilenceFromBeforeAnOutageIsNotAdopted(t *testing.T) {
+	key, now := bucketkey.Silence("a"), time.Now()
+	e := kv.Entry{Key: key, Rev: 11, Value: encode(silenceRecord{key, 7, 10, 4000}), Seen: now}
+	c := Challenger{pid: "a", inc: 7, silence: Silence{rev: 10, since: now, lease: 5 * time.Second}}
+	c.adoptSilence(e, time.Minute)
+	if got := now.Sub(c.silence.since); got != 0 {
+		t.Errorf("after a record that is a minute old, the silence is %v, want 0", got)
+	}
+	c.silence.Postpone(now.Add(-time.Second))
+	c.adoptSilence(e, 0)
+	if got := now.Sub(c.silence.since); got != time.Second {
+		t.Errorf("a second after an outage, the silence is %v, want 1s", got)
 	}
 }
