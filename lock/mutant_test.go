@@ -37,6 +37,11 @@ func TestMutants(t *testing.T) {
 		mutant("the silence of any revision counts", "internal/lease/timing.go", "rev == v.rev && since.Before", "since.Before", "TestSilencesOfDifferent"),
 		mutant("a signal alone revokes a lock", "lock/revoke.go", " || !revocation.Names(self, r.id)", "", "TestSignalWithoutARecord"),
 		mutant("a revocation stops the work at once", "lock/revoke.go", "r.lock.scope.Finish(", "r.lock.scope.Stop(", "TestRevokeLetsDoFinish"),
+		{
+			Name: "the silence of any incarnation counts", File: "internal/lease/silence_record.go", Old: " && r.Inc == c.inc", New: "",
+			Suites: []natstest.Suite{{Pkg: "./internal/lease", Run: "TestChallengerAdoptsOnly"}},
+		},
+		mutant("the window ignores the writes of other nodes", "lock/throttle.go", "ahead > maxQueuedWrites", "false", "TestLockTraffic"),
 		mutant("a crowd does not back off", "lock/contention.go", "time.After(rand.N(limit))", "time.After(0 * limit)", "TestCrowd"),
 		mutant("a retry goes to the end of the queue", "lock/plan.go", "if r.arrived {", "if false {", "TestRequestKeepsItsPlace"),
 		mutant("a waiter in a new record counts its arrival from zero", "lock/plan.go", "first != 0 {", "true {", "TestWaitersKeepTheirTurn"),

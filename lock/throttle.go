@@ -7,9 +7,14 @@ import (
 )
 
 const (
-	// A throttle allows between 1 and maxInFlight requests in flight, and starts with initialInFlight.
+	// A throttle allows between 1 and maxInFlight requests in flight, and starts with initialInFlight. A replicated
+	// stream stores the writes that are in flight together with one sync, so maxInFlight limits the throughput there.
 	initialInFlight = 2
-	maxInFlight     = 16
+	maxInFlight     = 64
+	// If more than maxQueuedWrites writes of the whole fabric are ahead of one, its node lowers its number towards
+	// sharedInFlight, however fast the server is. If the disk then suddenly slows down, the queue is already short.
+	maxQueuedWrites = 128
+	sharedInFlight  = 4
 	// maxQueueDelay is how much longer than the fastest recent request a request may take before it counts as slow. It
 	// is a small part of the shortest lease.
 	maxQueueDelay = 50 * time.Millisecond
@@ -35,6 +40,7 @@ type throttle struct {
 	withheld   int
 	baseline   time.Duration // the duration of the fastest recent request
 	baselineAt time.Time
+	revision   uint64 // the highest that a request has returned
 }
 
 func newThrottle() *throttle {
@@ -47,30 +53,43 @@ func newThrottle() *throttle {
 
 // do calls request when a slot is free, and returns its error, or the cause of ctx.
 func (t *throttle) do(ctx context.Context, request func() error) error {
-	select {
-	case t.sem <- struct{}{}:
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-	began := time.Now()
-	err := request()
-	t.release(time.Since(began), err == nil)
+	_, err := t.doWrite(ctx, func() (uint64, error) { return 0, request() })
 	return err
 }
 
-// release frees or withholds the slot of a request that took the time took.
-func (t *throttle) release(took time.Duration, succeeded bool) {
+// doWrite is do for a request that returns the revision that it has stored. Revisions count the writes of all nodes, so
+// they show how many were ahead of it.
+func (t *throttle) doWrite(ctx context.Context, request func() (uint64, error)) (uint64, error) {
+	select {
+	case t.sem <- struct{}{}:
+	case <-ctx.Done():
+		return 0, context.Cause(ctx)
+	}
+	t.mu.Lock()
+	before := t.revision
+	t.mu.Unlock()
+	began := time.Now()
+	revision, err := request()
+	t.release(time.Since(began), err == nil, revision, max(revision, before)-before)
+	return revision, err
+}
+
+// release frees or withholds the slot of a request that took the time took. ahead is how many revisions were used up
+// between the last one that was known when it began, and its own.
+func (t *throttle) release(took time.Duration, succeeded bool, revision, ahead uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.revision = max(t.revision, revision)
 	if succeeded && (took <= t.baseline || time.Since(t.baselineAt) > baselineTTL) {
 		t.baseline, t.baselineAt = min(took, maxBaseline), time.Now()
 	}
+	allowed, longQueue := maxInFlight-t.withheld, ahead > maxQueuedWrites
 	switch excess := took - t.baseline - maxQueueDelay; {
-	case excess > 0 && t.withheld < maxInFlight-1:
+	case excess > 0 && allowed > 1, longQueue && allowed > sharedInFlight:
 		t.withheld++
 	case excess > cooldownThreshold:
 		time.AfterFunc(min(cooldownFactor*(excess-cooldownThreshold), maxCooldown), func() { <-t.sem })
-	case excess <= 0 && t.withheld > 0 && len(t.sem) == maxInFlight:
+	case excess <= 0 && t.withheld > 0 && len(t.sem) == maxInFlight && (!longQueue || allowed < sharedInFlight):
 		t.withheld--
 		<-t.sem
 		<-t.sem

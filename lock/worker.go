@@ -283,11 +283,7 @@ func (w *worker) write(ctx context.Context, self lockrecord.Owner, next lockreco
 	if len(next.Entries) == 0 {
 		write.TTL = emptyTTL
 	}
-	var revision uint64
-	err := w.writes.do(ctx, func() (err error) {
-		revision, err = w.stored.Put(ctx, write)
-		return err
-	})
+	revision, err := w.writes.doWrite(ctx, func() (uint64, error) { return w.stored.Put(ctx, write) })
 	if err == nil || errors.Is(err, kv.ErrUnknown) || errors.Is(err, kv.ErrReplaced) {
 		for _, r := range b.active {
 			if !r.written {
