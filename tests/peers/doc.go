@@ -1,10 +1,11 @@
 // Package peers measures natsfabric beside others, on one machine and in one run, with
-// the systems taking turns: elections beside etcd's client and a plain KV bucket,
+// the systems taking turns: elections beside etcd's client and a plain KV bucket, locks beside etcd's,
 // members beside hashicorp/memberlist, consumer groups beside Synadia's pcgroups. It is a module of its own, so that nobody who
 // uses natsfabric has their dependencies.
 //
 //	cd tests/peers
 //	go test -run '^$' -bench Election -benchtime 20x -timeout 30m -etcd /usr/bin/etcd
+//	go test -run '^$' -bench Lock -benchtime 5x -etcd /usr/bin/etcd
 //	go test -run '^$' -bench Members -benchtime 5x -timeout 60m -members 100,1000
 //	go test -run '^$' -bench Consume -benchtime 3x -timeout 30m
 //

@@ -21,25 +21,33 @@ import (
 func BenchmarkElectionCrash(b *testing.B) {
 	for _, lease := range []time.Duration{300 * time.Millisecond, time.Second, 2 * time.Second} {
 		b.Run("lease="+lease.String(), func(b *testing.B) {
-			all := startElectionRuns(b, lease, "fabric", "proof", "proof-unsynced", "proof-large", "protocol", "plainkv", "etcd")
-			standers := make([]candidate, len(all))
-			ctx, cancel := context.WithCancel(b.Context()) // -timeout bounds it
-			defer cancel()
-			for i, c := range all {
-				standers[i] = c.newCandidate(ctx)
-			}
-			for b.Loop() {
-				for i, c := range all {
-					c.crashLeader(ctx, standers[i])
-				}
-			}
-			for i, c := range all {
-				reportPercentiles(b, c.name, c.took)
-				reportPercentiles(b, c.name+"-exit", c.exitTimes)
-				b.ReportMetric(float64(slices.Max(c.sizes)), c.name+"-MiB")
-				c.check("leave", standers[i].leave(ctx))
-			}
+			measureCrashes(b, startElectionRuns(b, lease, "fabric", "proof", "proof-unsynced", "proof-large", "protocol", "plainkv", "etcd"))
 		})
+	}
+}
+
+// BenchmarkClusterElectionCrash is BenchmarkElectionCrash on three servers, with a lease of 2 s.
+func BenchmarkClusterElectionCrash(b *testing.B) {
+	measureCrashes(b, startElectionRuns(b, 2*time.Second, "fabric-cluster", "etcd-cluster"))
+}
+
+func measureCrashes(b *testing.B, all []*electionRun) {
+	standers := make([]candidate, len(all))
+	ctx, cancel := context.WithCancel(b.Context()) // -timeout bounds it
+	defer cancel()
+	for i, c := range all {
+		standers[i] = c.newCandidate(ctx)
+	}
+	for b.Loop() {
+		for i, c := range all {
+			c.crashLeader(ctx, standers[i])
+		}
+	}
+	for i, c := range all {
+		reportPercentiles(b, c.name, c.took)
+		reportPercentiles(b, c.name+"-exit", c.exitTimes)
+		b.ReportMetric(float64(slices.Max(c.sizes)), c.name+"-MiB")
+		c.check("leave", standers[i].leave(ctx))
 	}
 }
 
@@ -65,8 +73,16 @@ func (c *electionRun) crashLeader(ctx context.Context, next candidate) {
 // BenchmarkElectionResign measures the time from the leader's call to resign until the waiting candidate
 // knows that it leads. An iteration is ten handovers for each system in turn.
 func BenchmarkElectionResign(b *testing.B) {
+	measureResignations(b, startElectionRuns(b, 5*time.Second, "fabric", "unsynced", "plainkv", "etcd"))
+}
+
+// BenchmarkClusterElectionResign is BenchmarkElectionResign on three servers. Each candidate is given all of them.
+func BenchmarkClusterElectionResign(b *testing.B) {
+	measureResignations(b, startElectionRuns(b, 5*time.Second, "fabric-cluster", "etcd-cluster"))
+}
+
+func measureResignations(b *testing.B, all []*electionRun) {
 	const turns = 10
-	all := startElectionRuns(b, 5*time.Second, "fabric", "unsynced", "plainkv", "etcd")
 	two := make([][2]candidate, len(all))
 	ctx, cancel := context.WithCancel(b.Context()) // -timeout bounds it
 	defer cancel()

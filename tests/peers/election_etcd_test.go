@@ -4,6 +4,7 @@ package peers
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -20,8 +21,8 @@ type etcdCandidate struct {
 	id       string
 }
 
-func dialEtcd(ctx context.Context, url string) (*clientv3.Client, error) {
-	return clientv3.New(clientv3.Config{Endpoints: []string{url}, Context: ctx, DialTimeout: 5 * time.Second, Logger: zap.NewNop()})
+func dialEtcd(ctx context.Context, urls string) (*clientv3.Client, error) {
+	return clientv3.New(clientv3.Config{Endpoints: strings.Split(urls, ","), Context: ctx, DialTimeout: 5 * time.Second, Logger: zap.NewNop()})
 }
 
 // awaitEtcd returns when a server answers.

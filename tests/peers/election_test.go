@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"os/exec"
+	"strings"
 	"testing"
 	"time"
 
@@ -34,7 +35,7 @@ type candidate interface {
 // An electionSystem is one of the leader election implementations that are compared.
 type electionSystem struct {
 	name          string
-	server        string // the role of its server
+	server        string // the role of its server; or etcd, etcd-cluster or nats-cluster
 	supportsLease func(time.Duration) bool
 	openCandidate func(ctx context.Context, url, election, id string, lease time.Duration) (candidate, error)
 	minimalLeader bool // kill the small program in ./leader, not this test binary, which links all systems
@@ -49,6 +50,8 @@ var electionSystems = []electionSystem{
 	{"protocol", "nats", func(lease time.Duration) bool { return lease < time.Second }, openProtocolCandidate, false},
 	{"plainkv", "nats", atLeast(0), openPlainCandidate, false},
 	{"etcd", "etcd", atLeast(time.Second), openEtcdCandidate, false},
+	{"fabric-cluster", "nats-cluster", atLeast(time.Second), openFabricCandidate, true},
+	{"etcd-cluster", "etcd-cluster", atLeast(time.Second), openEtcdCandidate, false},
 }
 
 func atLeast(shortest time.Duration) func(time.Duration) bool {
@@ -86,42 +89,27 @@ func startElectionRuns(b *testing.B, lease time.Duration, names ...string) (all 
 			continue
 		}
 		c := &electionRun{electionSystem: e, b: b, lease: lease}
-		if e.server == "etcd" {
+		switch e.server {
+		case "etcd", "etcd-cluster":
 			path, err := exec.LookPath(*etcdPath)
 			if err != nil {
 				b.Logf("NO FIGURES OF ETCD: %v", err)
 				continue
 			}
-			c.srv, c.url = startEtcd(b, path, lease)
-		} else {
+			members := 1
+			if e.server == "etcd-cluster" {
+				members = clusterSize
+			}
+			c.srv, c.url = startEtcd(b, path, members, lease)
+		case "nats-cluster":
+			c.url = strings.Join(startNATSCluster(b), ",")
+		default:
 			c.srv = startRole(b, e.server, b.TempDir())
 			c.url = c.srv.readyText
 		}
 		all = append(all, c)
 	}
 	return all
-}
-
-// startEtcd starts a single etcd server that syncs each write, which is its default. etcd grants no lease
-// shorter than 1.5 election timeouts, and the default timeout is 1 s. So the timeout is reduced for leases
-// under 2 s, which does no harm on a single server.
-func startEtcd(b *testing.B, path string, lease time.Duration) (p *process, url string) {
-	b.Helper()
-	client, peer := "http://"+freeAddr(b), "http://"+freeAddr(b)
-	args := []string{
-		"--name", "one", "--data-dir", b.TempDir(), "--listen-client-urls", client, "--advertise-client-urls", client,
-		"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", "one=" + peer, "--log-level", "error",
-	}
-	if lease < 2*time.Second {
-		args = append(args, "--heartbeat-interval", "50", "--election-timeout", "500")
-	}
-	p = run(b, exec.Command(path, args...))
-	natstest.Check(b, awaitEtcd(natstest.Within(b, waitTimeout), client))
-	return p, client
-}
-
-func freeAddr(b *testing.B) string {
-	return fmt.Sprint("127.0.0.1:", natstest.Must(natstest.FreePort())(b))
 }
 
 // serverRole returns the role of a NATS server with JetStream. The server either syncs each write, like an

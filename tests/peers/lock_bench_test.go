@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os/exec"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,26 +17,43 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/lock"
 )
 
-// The lock benchmarks compare package lock with etcd's concurrency.Mutex, on single servers that sync every write. An
+// The lock benchmarks compare package lock with etcd's concurrency.Mutex, on three servers and on one, which all sync every write. An
 // iteration runs each side for -lock.time, and the results are medians:
 //
 //	go test -run '^$' -bench Lock -benchtime 5x -etcd /path/to/etcd
 var (
 	lockTime   = flag.Duration("lock.time", 2*time.Second, "how long each side of a lock benchmark runs in one iteration")
-	lockServer = flag.String("lock.server", "nats", "the server of the lock benchmarks: nats, or nats-unsynced for nats-server's default of not syncing each write")
+	lockServer = flag.String("lock.server", "nats", "the single server of the lock benchmarks: nats, or nats-unsynced for nats-server's default of not syncing each write")
 )
 
 // A lockClient has a connection of its own. It locks a name and returns the function that unlocks it.
 type lockClient func(ctx context.Context, name string) (unlock func(context.Context) error, err error)
 
-func fabricLockClients(b *testing.B, n int) (clients []lockClient) {
-	url := startRole(b, *lockServer, b.TempDir()).readyText
+// startLockServers returns the URLs of the servers, with that of the bucket's leader last. So a single client is connected
+// to a follower, and does not depend on chance. That favors etcd, whose client sends a third of its requests to the leader.
+func startLockServers(b *testing.B, servers int) []string {
+	if servers == 1 {
+		return []string{startRole(b, *lockServer, b.TempDir()).readyText}
+	}
+	urls := startNATSCluster(b)
+	node := natstest.Must(fabric.Join(b.Context(), fabric.Config{Cluster: "locks", URL: urls[0], Replicas: servers}))(b)
+	defer node.Leave(b.Context())
+	info, _, err := inside.Host(node).Session.Bucket().Inspect(b.Context())
+	natstest.Check(b, err)
+	leader := natstest.Must(strconv.Atoi(info.Cluster.Leader))(b)
+	urls[leader], urls[servers-1] = urls[servers-1], urls[leader]
+	return urls
+}
+
+func fabricLockClients(b *testing.B, servers, n int) (clients []lockClient) {
+	urls := startLockServers(b, servers)
 	for i := range n {
-		node := natstest.Must(fabric.Join(b.Context(), fabric.Config{Cluster: "locks", PID: fabric.PID(fmt.Sprint("c", i)), URL: url}))(b)
+		node := natstest.Must(fabric.Join(b.Context(), fabric.Config{Cluster: "locks", PID: fabric.PID(fmt.Sprint("c", i)), URL: urls[i%servers]}))(b)
 		b.Cleanup(func() { node.Leave(natstest.Within(b, waitTimeout)) })
 		locker := natstest.Must(lock.New(node, lock.Config{}))(b)
 		clients = append(clients, func(ctx context.Context, name string) (func(context.Context) error, error) {
@@ -49,12 +67,12 @@ func fabricLockClients(b *testing.B, n int) (clients []lockClient) {
 	return clients
 }
 
-func etcdLockClients(b *testing.B, n int) (clients []lockClient) {
+func etcdLockClients(b *testing.B, members, n int) (clients []lockClient) {
 	path, err := exec.LookPath(*etcdPath)
 	if err != nil {
 		b.Skipf("no etcd to compare with: %v", err)
 	}
-	_, url := startEtcd(b, path, fabric.DefaultLease)
+	_, url := startEtcd(b, path, members, fabric.DefaultLease)
 	for range n {
 		client := natstest.Must(dialEtcd(context.Background(), url))(b)
 		session := natstest.Must(concurrency.NewSession(client, concurrency.WithTTL(int(fabric.DefaultLease.Seconds()))))(b)
@@ -134,11 +152,23 @@ func compareLocks(b *testing.B, first, second *lockLoad) {
 	b.ReportMetric(0, "ns/op")
 }
 
-func compareWithEtcd(b *testing.B, clients, goroutines int, name func() string) (ours, etcd *lockLoad) {
-	etcd = &lockLoad{label: "etcd", clients: etcdLockClients(b, clients), goroutines: goroutines, name: name}
-	ours = &lockLoad{label: "fabric", clients: fabricLockClients(b, clients), goroutines: goroutines, name: name}
-	compareLocks(b, ours, etcd)
-	return ours, etcd
+// onEachSetup runs f with three servers, and with one.
+func onEachSetup(b *testing.B, f func(b *testing.B, servers int)) {
+	for _, servers := range []int{clusterSize, 1} {
+		b.Run(fmt.Sprint("servers=", servers), func(b *testing.B) { f(b, servers) })
+	}
+}
+
+func compareWithEtcd(b *testing.B, clients, goroutines int, name func() string) {
+	onEachSetup(b, func(b *testing.B, servers int) {
+		etcd := &lockLoad{label: "etcd", clients: etcdLockClients(b, servers, clients), goroutines: goroutines, name: name}
+		ours := &lockLoad{label: "fabric", clients: fabricLockClients(b, servers, clients), goroutines: goroutines, name: name}
+		compareLocks(b, ours, etcd)
+		if clients > 1 {
+			b.ReportMetric(float64(ours.spread), "fabric-turns-apart")
+			b.ReportMetric(float64(etcd.spread), "etcd-turns-apart")
+		}
+	})
 }
 
 func oneName() string { return "x" }
@@ -146,11 +176,7 @@ func oneName() string { return "x" }
 func BenchmarkLockUncontended(b *testing.B) { compareWithEtcd(b, 1, 1, oneName) }
 
 // BenchmarkLockContended measures handovers among 50 connections, and how evenly they get the lock.
-func BenchmarkLockContended(b *testing.B) {
-	ours, etcd := compareWithEtcd(b, 50, 50, oneName)
-	b.ReportMetric(float64(ours.spread), "fabric-turns-apart")
-	b.ReportMetric(float64(etcd.spread), "etcd-turns-apart")
-}
+func BenchmarkLockContended(b *testing.B) { compareWithEtcd(b, 50, 50, oneName) }
 
 // BenchmarkLockNewNames has 64 goroutines of one process use each name once.
 func BenchmarkLockNewNames(b *testing.B) {
@@ -161,6 +187,6 @@ func BenchmarkLockNewNames(b *testing.B) {
 // BenchmarkLockLongQueue compares 1,200 goroutines on one name with 20, in four processes. etcd takes no part, because
 // its mutex does not exclude the goroutines of one session from each other.
 func BenchmarkLockLongQueue(b *testing.B) {
-	clients := fabricLockClients(b, 4)
+	clients := fabricLockClients(b, 1, 4)
 	compareLocks(b, &lockLoad{label: "1200", clients: clients, goroutines: 1200, name: oneName}, &lockLoad{label: "20", clients: clients, goroutines: 20, name: oneName})
 }

@@ -33,6 +33,7 @@ const roleEnv = "PEERS_ROLE"
 var roles = map[string]func(ctx context.Context, args []string) (say string, err error){
 	"nats":          serverRole(true),
 	"nats-unsynced": serverRole(false),
+	"nats-member":   clusterMemberRole,
 	"leader":        leaderRole,
 	"stander":       manyCandidatesRole,
 	"member":        memberRole,

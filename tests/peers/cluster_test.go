@@ -1,0 +1,101 @@
+//go:build linux
+
+package peers
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// clusterSize is the number of servers of a cluster, for NATS and for etcd.
+const clusterSize = 3
+
+// clusterMemberRole runs one server of a NATS cluster that syncs each write. The arguments are its store, its name,
+// the address of its route, and the routes of all members.
+func clusterMemberRole(_ context.Context, args []string) (url string, err error) {
+	own := server.RoutesFromStr("nats://" + args[2])[0]
+	opts := &server.Options{
+		ServerName: args[1], Host: "127.0.0.1", Port: server.RANDOM_PORT, JetStream: true, StoreDir: args[0], SyncAlways: true, NoSigs: true,
+		Cluster: server.ClusterOpts{Name: "peers", Host: own.Hostname()}, Routes: server.RoutesFromStr(args[3]),
+	}
+	if _, err := fmt.Sscan(own.Port(), &opts.Cluster.Port); err != nil {
+		return "", err
+	}
+	srv, err := server.NewServer(opts)
+	if err != nil {
+		return "", err
+	}
+	srv.Start()
+	if !srv.ReadyForConnections(waitTimeout) {
+		return "", fmt.Errorf("%s is not ready after %v", args[1], waitTimeout)
+	}
+	return srv.ClientURL(), nil
+}
+
+// startNATSCluster returns the URLs of a cluster's servers once it can create a replicated stream. The name of each
+// server is its index.
+func startNATSCluster(b *testing.B) (urls []string) {
+	b.Helper()
+	var addrs []string
+	for range clusterSize {
+		addrs = append(addrs, freeAddr(b))
+	}
+	for i, addr := range addrs {
+		urls = append(urls, startRole(b, "nats-member", b.TempDir(), fmt.Sprint(i), addr, "nats://"+strings.Join(addrs, ",nats://")).readyText)
+	}
+	nc := natstest.Must(nats.Connect(urls[0]))(b)
+	defer nc.Close()
+	js, ctx := natstest.Must(jetstream.New(nc))(b), natstest.Within(b, waitTimeout)
+	natstest.Check(b, until(ctx, func() (bool, error) {
+		try, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, err := js.CreateStream(try, jetstream.StreamConfig{Name: "ready", Replicas: clusterSize})
+		return err == nil, nil
+	}))
+	natstest.Check(b, js.DeleteStream(ctx, "ready"))
+	return urls
+}
+
+// startEtcd starts an etcd of one or more members, and returns the first of them and the URLs of all, separated by
+// commas. Each syncs every write, which is etcd's default.
+//
+// etcd grants no lease shorter than 1.5 election timeouts, and the default timeout is 1 s. So the timeout is reduced for
+// leases under 2 s, which does no harm on one machine.
+func startEtcd(b *testing.B, path string, members int, lease time.Duration) (first *process, urls string) {
+	b.Helper()
+	var clients, peers, cluster []string
+	for i := range members {
+		clients, peers = append(clients, "http://"+freeAddr(b)), append(peers, "http://"+freeAddr(b))
+		cluster = append(cluster, fmt.Sprint("m", i, "=", peers[i]))
+	}
+	for i := range members {
+		args := []string{
+			"--name", fmt.Sprint("m", i), "--data-dir", b.TempDir(), "--listen-client-urls", clients[i], "--advertise-client-urls", clients[i],
+			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i], "--initial-cluster", strings.Join(cluster, ","), "--log-level", "error",
+		}
+		if lease < 2*time.Second {
+			args = append(args, "--heartbeat-interval", "50", "--election-timeout", "500")
+		}
+		if p := run(b, exec.Command(path, args...)); i == 0 {
+			first = p
+		}
+	}
+	for _, url := range clients {
+		natstest.Check(b, awaitEtcd(natstest.Within(b, waitTimeout), url))
+	}
+	return first, strings.Join(clients, ",")
+}
+
+func freeAddr(b *testing.B) string {
+	return fmt.Sprint("127.0.0.1:", natstest.Must(natstest.FreePort())(b))
+}
