@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
@@ -118,29 +119,52 @@ func (j *Job) pastTimes() []*time.Time {
 	return times
 }
 
+// maxClockReadingAge is how long a reading of the server's clock and of the pause may wait for the job record.
+const maxClockReadingAge = time.Second
+
 // readJobRecord reads the latest job record and the server's clock, and the job's pause if withPause is set. It retries
-// until ctx is done.
+// until ctx is done. The clock and the pause need no round trip of their own, unless reading the record is slow.
 func (t *Term) readJobRecord(ctx context.Context, withPause bool) (rec jobRecord, now time.Time, err error) {
+	var reading clockReading
+	var wg sync.WaitGroup
+	wg.Go(func() { reading = t.e.readClock(ctx, withPause) })
 	value, err := t.Get(ctx, electionrecord.JobValue)
+	wg.Wait()
 	if err == nil {
 		rec, err = t.e.parseJobRecord(value)
 	}
 	if err != nil {
 		return rec, now, err
 	}
-	for n := 0; ; n++ {
-		if withPause {
-			rec.pause, _, now, err = t.e.readPauseAndClock(ctx)
-		} else {
-			now, err = t.e.host.Session.Bucket().Clock(ctx)
-		}
-		if err == nil || errors.Is(err, kv.ErrForeign) {
-			return rec, now, t.e.publicError(err)
-		}
-		if pause.Backoff(ctx, n) != nil {
-			return rec, now, fmt.Errorf("election %s: read the server's clock: %w", t.e.cfg.Name, err)
-		}
+	if time.Since(reading.at) > maxClockReadingAge {
+		reading = t.e.readClock(ctx, withPause)
 	}
+	for n := 0; reading.err != nil && !errors.Is(reading.err, kv.ErrForeign); n++ {
+		if pause.Backoff(ctx, n) != nil {
+			return rec, now, fmt.Errorf("election %s: read the server's clock: %w", t.e.cfg.Name, reading.err)
+		}
+		reading = t.e.readClock(ctx, withPause)
+	}
+	rec.pause = reading.pause
+	return rec, reading.now.Add(time.Since(reading.at)), t.e.publicError(reading.err)
+}
+
+// A clockReading is the result of one attempt to read the server's clock, and possibly the job's pause.
+type clockReading struct {
+	now   time.Time // on the server's clock
+	at    time.Time // when the reply arrived, on this host's clock
+	pause electionrecord.Pause
+	err   error
+}
+
+func (e *Election) readClock(ctx context.Context, withPause bool) (r clockReading) {
+	if withPause {
+		r.pause, _, r.now, r.err = e.readPauseAndClock(ctx)
+	} else {
+		r.now, r.err = e.host.Session.Bucket().Clock(ctx)
+	}
+	r.at = time.Now()
+	return r
 }
 
 func (e *Election) parseJobRecord(value []byte) (jobRecord, error) {

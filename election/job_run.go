@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
@@ -172,12 +173,16 @@ func funcName(f any) string { return runtime.FuncForPC(reflect.ValueOf(f).Pointe
 
 // peekJobRecord reads the job record, its pause and the server's clock without leading, so the record may be stale.
 func (e *Election) peekJobRecord(ctx context.Context) (rec jobRecord, now time.Time, err error) {
+	var reading clockReading
+	var wg sync.WaitGroup // the reads take one round trip together
+	wg.Go(func() { reading = e.readClock(ctx, true) })
 	value, err := e.host.Session.Entry(ctx, bucketkey.ElectionValue(e.cfg.Name, electionrecord.JobValue))
+	wg.Wait()
 	if err == nil {
 		rec, err = e.parseJobRecord(value)
 	}
 	if err == nil {
-		rec.pause, _, now, err = e.readPauseAndClock(ctx)
+		rec.pause, now, err = reading.pause, reading.now, reading.err
 	}
 	if err == nil {
 		rec.clampFutureTimes(now)

@@ -40,9 +40,10 @@ func (n *Node) refuseSecondBucket(ctx context.Context) error {
 
 // checkOpenBucket is refuseSecondBucket for a bucket that exists. It skips the check if another process coordinates
 // the members of that bucket, because the request might go to a paused member and delay Join by a second.
-func (n *Node) checkOpenBucket(ctx context.Context) error {
-	if e, err := n.bucket.Get(ctx, lease.KeyRoster(lease.RosterMembers)); err == nil {
-		if r, err := lease.ParseClaim(e); err == nil && r.Held() && r.PID != string(n.cfg.PID) {
+// coordinator is the claim of the members' roster, or nil if it could not be read.
+func (n *Node) checkOpenBucket(ctx context.Context, coordinator *kv.Entry) error {
+	if coordinator != nil {
+		if r, err := lease.ParseClaim(*coordinator); err == nil && r.Held() && r.PID != string(n.cfg.PID) {
 			return nil
 		}
 	}

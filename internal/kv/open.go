@@ -116,7 +116,12 @@ func isPermanent(err error) bool {
 }
 
 func (b *Bucket) open(ctx context.Context) error {
+	var record Entry      // stays empty if the read fails, and awaitOpen then reads again
+	var wg sync.WaitGroup // the two reads take one round trip together
+	connects := b.reconnects()
+	wg.Go(func() { record, _ = b.Get(ctx, KeyOpen) })
 	info, err := b.info(ctx)
+	wg.Wait()
 	if err != nil { // if the bucket exists, checkSettings is enough
 		if err := b.checkServer(ctx); err != nil {
 			return err
@@ -151,7 +156,15 @@ func (b *Bucket) open(ctx context.Context) error {
 			return err
 		}
 	}
-	return b.awaitOpen(ctx, info.Created, b.noteIfCreated(info), rolled)
+	made := b.noteIfCreated(info)
+	if r, ours := parseOpen(record); ours && !rolled && r.Created.Equal(info.Created) && b.supportsLevel(r.level()) {
+		return b.markOpened(record, r, connects)
+	}
+	return b.awaitOpen(ctx, info.Created, made, rolled)
+}
+
+func (b *Bucket) supportsLevel(lvl int) bool {
+	return level.Least(b.buildLevel()) <= lvl && lvl <= b.buildLevel()
 }
 
 // checkServer asks for the account's JetStream and its API level.

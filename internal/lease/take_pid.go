@@ -48,7 +48,7 @@ func (s *Session) takePID(ctx context.Context) (uint64, error) {
 	var removed uint64 // the revision of a delete marker whose holder's lease has been waited for
 	refusals := 0
 	for {
-		e, err := s.b.Get(ctx, key)
+		e, err := s.readPIDClaim(ctx)
 		if err != nil {
 			return 0, err
 		}
@@ -87,7 +87,6 @@ func (s *Session) takePID(ctx context.Context) (uint64, error) {
 		inc, err := s.b.Settle(ctx, key, e.Rev, encode(r), 0)
 		if errors.Is(err, kv.ErrRefused) && !errors.Is(err, kv.ErrReplaced) {
 			// Another process was faster, and the next read shows which. If that repeats, the reads may be stale.
-			s.cfg.Absent = nil // that process may have subscribed after the probe
 			refusals++
 			if refusals > 1 {
 				if err := pause.Backoff(ctx, refusals-2); err != nil {
@@ -104,6 +103,15 @@ func (s *Session) takePID(ctx context.Context) (uint64, error) {
 		s.mu.Unlock()
 		return inc, nil
 	}
+}
+
+// readPIDClaim reads the claim of this session's PID. The first call returns Config.Claim instead, if that is set.
+func (s *Session) readPIDClaim(ctx context.Context) (kv.Entry, error) {
+	if e := s.cfg.Claim; e != nil {
+		s.cfg.Claim = nil
+		return *e, nil
+	}
+	return s.b.Get(ctx, KeyPID(s.cfg.PID))
 }
 
 // leaseOf returns the lease that the session e states, or the fabric's longest lease if e is not a session.

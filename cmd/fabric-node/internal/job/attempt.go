@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -46,7 +47,9 @@ func (s *supervisor) runAttempt(ctx context.Context, term *election.Term, more .
 		s.app.Note("attempt %d: retrying %s after a failure", run.Retry+1, s.name)
 	}
 	if term.Number() == 1 {
-		s.warnOfSimilarFabric(ctx)
+		var check sync.WaitGroup // it needs a connection of its own, and the command need not wait for that
+		check.Go(func() { s.warnOfSimilarFabric(ctx) })
+		defer check.Wait()
 	}
 	path, closeCheckpoint, err := openCheckpointFile(term, s.app.Log.With("election", s.name))
 	if err != nil {

@@ -1,0 +1,87 @@
+package fabric
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/lease"
+)
+
+// inParallel runs steps at the same time, so that they share their round trips, and waits for all of them. It returns the same
+// error as running them in order would: that of the first step that fails, which also cancels the steps after it.
+func inParallel(ctx context.Context, steps ...func(context.Context) error) error {
+	errs := make([]error, len(steps))
+	var wg sync.WaitGroup
+	for i, step := range steps {
+		own := ctx
+		later, cancelLater := context.WithCancel(ctx)
+		defer cancelLater()
+		wg.Go(func() {
+			errs[i] = step(own)
+			if errs[i] != nil {
+				cancelLater()
+			}
+		})
+		ctx = later
+	}
+	wg.Wait()
+	return cmp.Or(errs...)
+}
+
+// joinClaims are the records that a node reads before it takes its PID. A field is nil if its read has failed.
+type joinClaims struct {
+	pid         *kv.Entry
+	coordinator *kv.Entry
+}
+
+// maxEarlyReadAge is how long opening the bucket may take before the records that were read meanwhile are read again.
+const maxEarlyReadAge = time.Second
+
+// openBucket opens the bucket, and returns the claims in it. It reads them in the same round trip, which is enough if the bucket
+// was open already.
+func (n *Node) openBucket(ctx context.Context) (claims joinClaims, err error) {
+	began := time.Now()
+	err = inParallel(ctx, n.bucket.Open, func(ctx context.Context) error {
+		claims = n.readJoinClaims(ctx)
+		return nil
+	})
+	if err == nil && (claims.pid == nil || claims.coordinator == nil || time.Since(began) > maxEarlyReadAge) {
+		claims = n.readJoinClaims(ctx)
+	}
+	return claims, err
+}
+
+func (n *Node) readJoinClaims(ctx context.Context) (claims joinClaims) {
+	read := func(key string) *kv.Entry {
+		if e, err := n.bucket.Get(ctx, key); err == nil {
+			return &e
+		}
+		return nil
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() { claims.coordinator = read(lease.KeyRoster(lease.RosterMembers)) })
+	claims.pid = read(lease.KeyPID(string(n.cfg.PID)))
+	wg.Wait()
+	return claims
+}
+
+// checkBeforeSubscribing makes the checks that this node's own subscriptions would spoil. absent reports that the PID may be held,
+// and that its holder is not connected. The probe follows the read of the claim, and a process subscribes before it writes its
+// claim, so a holder that has only just started is never taken for absent.
+func (n *Node) checkBeforeSubscribing(ctx context.Context, claims joinClaims) (absent bool, err error) {
+	var wg sync.WaitGroup
+	if claims.pid == nil || isHeldPID(*claims.pid) {
+		wg.Go(func() { absent = n.pidIsUnused(ctx) })
+	}
+	err = n.checkOpenBucket(ctx, claims.coordinator)
+	wg.Wait()
+	return absent, err
+}
+
+func isHeldPID(claim kv.Entry) bool {
+	r, err := lease.ParsePID(claim)
+	return err == nil && r.Held()
+}
