@@ -135,7 +135,11 @@ func (r *reader) readRecords(ctx context.Context, s *snapshot, rosters func(cont
 		}
 		return err
 	}
-	if err := cmp.Or(r.readLiveness(ctx, s), r.readJobs(ctx, s)); err != nil {
+	var jobsErr error
+	wg.Go(func() { jobsErr = r.readJobs(ctx, s) })
+	err := r.readLiveness(ctx, s)
+	wg.Wait()
+	if err := cmp.Or(err, jobsErr); err != nil {
 		return err
 	}
 	return cmp.Or(r.readFollowers(ctx, s), r.readPreemptions(ctx, s))

@@ -128,11 +128,18 @@ func (w *simWorld) runProcess(p *simProc, r *rand.Rand) {
 	term := simShortest + time.Duration(r.IntN(2))*(simLongest-simShortest)
 	logger := simLogger(p.pid)
 	b := w.bucket(nc, term, logger)
+	var claim *kv.Entry // Join reads it while it opens the bucket, so it may be stale or even from an earlier bucket
+	if r.IntN(2) == 0 {
+		if e, err := b.Get(p.ctx, lease.KeyPID(p.pid)); err == nil {
+			claim = &e
+		}
+	}
 	if b.Open(p.ctx) != nil {
 		return
 	}
 	session, err := lease.Start(p.ctx, b, lease.Config{
-		PID: p.pid, Host: p.host, Lease: term, Logger: logger,
+		Claim: claim,
+		PID:   p.pid, Host: p.host, Lease: term, Logger: logger,
 		Clock: func() time.Duration { return time.Duration(p.asleep.Load()) },
 		// Each other life is on another machine, where nothing is known of the one before.
 		Absent: func() bool { return r.IntN(2) == 0 },
