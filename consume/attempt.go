@@ -106,6 +106,8 @@ func (c *Consumer) prepareAttempt(item workItem, m *Message, cancel context.Canc
 		if q.failure != "" {
 			plan.skip = fmt.Errorf("%w: %s", ErrSkipped, q.failure)
 		}
+	case q.permanentErr != nil:
+		plan.skip = q.permanentErr
 	case c.cfg.Attempts > 0 && q.failures >= c.cfg.Attempts:
 		plan.skip = errors.New(q.failure)
 	}
@@ -167,14 +169,19 @@ func (c *Consumer) callHandler(ctx context.Context, item workItem, m *Message, p
 	return err
 }
 
-// handleFailure skips a message whose handler has failed for the nth time, or schedules its retry.
+// handleFailure skips a message whose handler has failed permanently or for the last time, or schedules its retry. n counts
+// its failures.
 func (c *Consumer) handleFailure(item workItem, m *Message, n int, err error) workResult {
+	permanent := errors.Is(err, ErrPermanent)
 	c.mu.Lock()
 	c.stats.Failures++
+	if permanent && !item.redelivery {
+		item.queue.permanentErr = err
+	}
 	c.mu.Unlock()
 	res := workResult{disposition: failed, backoff: c.cfg.backoff(n)}
 	res.failure = truncate(cmp.Or(err.Error(), "error"), maxFailureBytes) // the program's Error method runs without the lock
-	if item.redelivery || c.cfg.Attempts > 0 && n >= c.cfg.Attempts {
+	if item.redelivery || permanent || c.cfg.Attempts > 0 && n >= c.cfg.Attempts {
 		if skipped := c.skipMessage(m, err); skipped.disposition == finished {
 			return skipped
 		}

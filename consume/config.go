@@ -63,7 +63,8 @@ type Config struct {
 	Workers int
 
 	// Attempts is how often the handler may fail for a message, or its process crash, before the message is
-	// skipped. Until then the later messages of its key wait. Default 0: no message is skipped.
+	// skipped. Until then the later messages of its key wait. Default 0: a message is skipped only if its
+	// handler returns [ErrPermanent], or on request.
 	Attempts int
 
 	// Backoff is the delay before the first retry of a failed message. Each further delay is twice as long, up to MaxBackoff.

@@ -51,6 +51,7 @@
 // a member lengthens the delays toward Config.MaxBackoff, so that it makes about 1,000
 // retries a second where that limit allows. From the sixth attempt on, it detects if the message was
 // deleted from the stream. [ReadLag] shows the stuck keys, and [SkipMessage] and [RetryMessage] unblock them.
+// A handler that knows that a message can never succeed wraps [ErrPermanent], which skips the message at once.
 //
 // # Crashes
 //

@@ -198,3 +198,21 @@ func TestPipeKeepsBinaryKeysDistinct(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
+
+// With "permanent", a stream message is skipped although the group has no limit of attempts.
+func TestPipeSkipsPermanentFailure(t *testing.T) {
+	t.Parallel()
+	s := natstest.Start(t)
+	ordersAt(t, s, "ada bad", "ada plum")
+	a := startPipe(t, s.URL(), "-i", "a", "--ttl", "1m")
+	a.sendAndAwaitResult(`{"op":"consume","id":1,"stream":"ORDERS","key_token":2}`)
+	bad := a.awaitReplyID(fields{"type": "message", "data": "bad"})
+	a.send(`{"op":"done","re":%d,"permanent":true}`, bad)
+	if got, _ := a.awaitLine(fields{"type": "result"})["error"].(map[string]any); !has(got, fields{"code": exit.Usage}) {
+		t.Errorf("permanent without an error fails with %v, want code %d", got, exit.Usage)
+	}
+	a.send(`{"op":"done","re":%d,"error":"not JSON","permanent":true}`, bad)
+	if next := a.awaitLine(fields{"type": "message"}); next["data"] != "plum" {
+		t.Errorf("the next message is %v, want plum", next)
+	}
+}

@@ -50,6 +50,7 @@ var (
 	HeldIndices    = &Family{Name: "held_indices", Help: "Indices or partitions that this process holds.", Labels: []string{"group"}}
 	LockWaits      = &Family{Name: "lock_waits", Help: "Calls of Acquire and Do whose wait has ended, with the result acquired or given_up. Absent until the process requests a lock.", Labels: []string{"result"}, Counter: true}
 	LockWaitTime   = &Family{Name: "lock_wait", Unit: "seconds", Help: "The total time that those calls have waited. Divide its rate by that of natsfabric_lock_waits_total for the mean.", Labels: []string{"result"}, Counter: true}
+	StreamHandled  = &Family{Name: "stream_messages_handled", Help: "Messages that this process has handled successfully as a member of the consumer group.", Labels: []string{"group"}, Counter: true}
 	Sent           = &Family{Name: "messages_sent", Help: "Messages that this process has sent.", Counter: true}
 	Received       = &Family{Name: "messages_received", Help: "Messages that have arrived in the inbox.", Counter: true}
 	MessagesLost   = &Family{Name: "messages_lost", Help: "Messages that were not handled. The reasons are the fields of the same name in fabric.Stats.", Labels: []string{"reason"}, Counter: true}
@@ -60,7 +61,7 @@ var (
 // Process lists the metrics of one process, in the order in which Read returns them.
 var Process = []*Family{
 	Connected, Lease, Remaining, LeasesLost, RenewalFailing, Members, MemberChanges, Leader, GroupIndices, HeldIndices, LockWaits, LockWaitTime,
-	Sent, Received, MessagesLost, Inbox, InboxLimit,
+	StreamHandled, Sent, Received, MessagesLost, Inbox, InboxLimit,
 }
 
 // troubleCodes names the reasons why renewals fail. Package status uses the same codes if all members are affected.
@@ -137,6 +138,9 @@ func (s *Source) Read() (all []Sample) {
 		add(LockWaits, givenUp, "given_up")
 		add(LockWaitTime, acquiredSeconds, "acquired")
 		add(LockWaitTime, givenUpSeconds, "given_up")
+	}
+	for group, n := range host.Session.HandledCounts() {
+		add(StreamHandled, float64(n), group)
 	}
 	add(Sent, float64(stats.Sent))
 	add(Received, float64(stats.Received))

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/natsfabric/natsfabric/internal/latest"
 )
@@ -19,6 +20,7 @@ type Registry struct {
 	shared     map[string]any
 	groups     map[string]func() GroupStatus
 	checks     map[string]func() string
+	handled    map[string]*atomic.Uint64
 	leaveHooks []func()
 
 	groupCount latest.Value[int]
@@ -147,4 +149,29 @@ func (r *Registry) FailedChecks() (reasons []string) {
 	}
 	slices.Sort(reasons)
 	return reasons
+}
+
+// HandledCounter returns the counter of the stream messages that the node has handled for a consumer group. It outlasts
+// the node's membership in the group, so that the metric never falls.
+func (r *Registry) HandledCounter(group string) *atomic.Uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.handled == nil {
+		r.handled = map[string]*atomic.Uint64{}
+	}
+	if r.handled[group] == nil {
+		r.handled[group] = new(atomic.Uint64)
+	}
+	return r.handled[group]
+}
+
+// HandledCounts returns the values of the counters of [Registry.HandledCounter], by group.
+func (r *Registry) HandledCounts() map[string]uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	counts := make(map[string]uint64, len(r.handled))
+	for group, counter := range r.handled {
+		counts[group] = counter.Load()
+	}
+	return counts
 }

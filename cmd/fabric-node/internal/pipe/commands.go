@@ -44,6 +44,7 @@ type command struct {
 	Mode         string     `json:"mode"`
 	TimeoutMS    int        `json:"timeout_ms"`
 	Error        string     `json:"error"`
+	Permanent    bool       `json:"permanent"`
 	Key          string     `json:"key"`
 	Index        int        `json:"index"`
 	Workers      *int       `json:"workers"`
@@ -83,7 +84,7 @@ var Forms = map[string][]commandForm{
 	"publish":   {{"topic", "data", (*bridge).sendMessage}},
 	"request":   {{"to", "data timeout_ms", (*bridge).sendRequest}, {"service", "data timeout_ms", (*bridge).sendRequest}},
 	opReply:     {{"re", "data error", (*bridge).handleReply}},
-	opDone:      {{"re", "error", (*bridge).handleDone}},
+	opDone:      {{"re", "error permanent", (*bridge).handleDone}},
 	"campaign":  {{"name", "priority", (*bridge).campaign}},
 	"resign":    {{"name", "", (*bridge).leaveRole}},
 	"acquire":   {{"lock", "limit wait_ms", (*bridge).acquireLock}},

@@ -174,6 +174,10 @@ func (b *bridge) awaitDone(ctx context.Context, active *activeRole, pending *pen
 // handleDone handles the program's result for a stream message or a durable message.
 func (b *bridge) handleDone(cmd *command) {
 	pending, err := b.findPending(cmd)
+	if err == nil && cmd.Permanent && (pending.message != nil || cmd.Error == "") {
+		b.finishCommand(cmd, Result{}, exit.Usagef("\"permanent\" needs \"error\", and is only for a stream message: send done again"))
+		return
+	}
 	if err != nil || pending.message != nil {
 		b.handleReply(cmd)
 		return
@@ -184,7 +188,9 @@ func (b *bridge) handleDone(cmd *command) {
 			return
 		}
 		pending.answered = true
-		if cmd.Error != "" {
+		if cmd.Permanent {
+			pending.failure = fmt.Errorf("%w: %s", consume.ErrPermanent, cmd.Error)
+		} else if cmd.Error != "" {
 			pending.failure = errors.New(cmd.Error)
 		}
 		table.resolve(cmd.Re)
