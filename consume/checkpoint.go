@@ -122,7 +122,7 @@ func (c *Consumer) saveCursorNow(ctx context.Context, p *partition) error {
 
 // writeCursor stores the cursor of a partition, if the member still has the partition under token.
 func (c *Consumer) writeCursor(ctx context.Context, part int, token uint64, cur consumerecord.Cursor) error {
-	data, err := json.Marshal(c.sealForBucket(cur))
+	data, err := json.Marshal(sealForBucket(cur, c.bucket))
 	if err != nil {
 		return err
 	}

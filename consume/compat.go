@@ -6,6 +6,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
 // levelPendingKeys is the format level from which members understand pending keys, stragglers and
@@ -58,8 +59,8 @@ func (c *Consumer) allowsStragglers() bool {
 // sealForBucket returns a cursor as the bucket stores it. Release 0.2.0 assumes LegacyPartitions and would
 // misread every cursor of a group with another number, so these are sealed for as long as the fabric allows
 // that release.
-func (c *Consumer) sealForBucket(cur consumerecord.Cursor) consumerecord.Cursor {
-	if c.start.Partitions != consumerecord.LegacyPartitions && c.bucket.Level() < levelPendingKeys {
+func sealForBucket(cur consumerecord.Cursor, bucket *kv.Bucket) consumerecord.Cursor {
+	if cur.PartitionCount() != consumerecord.LegacyPartitions && bucket.Level() < levelPendingKeys {
 		cur.Stream += consumerecord.SealSuffix
 		return cur
 	}

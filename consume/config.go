@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
+	"strconv"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -89,8 +90,8 @@ type Config struct {
 	// Fabric-Dropped-Headers. If the dead letter is too large, it has Fabric-Too-Large and no data.
 	DeadLetter string
 
-	// Start says where a new group begins. A group that has stored progress ignores it. Default: at the first
-	// message of the stream.
+	// Start says where a new group begins. A group that exists ignores it, and logs a warning;
+	// [ResetGroup] moves such a group. Default: at the first message of the stream.
 	Start Start
 
 	// SaveEvery is how often the group's progress is stored. After a crash of a member, the messages that
@@ -112,17 +113,24 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// A Start says where in the stream a new group begins. The zero value is the first message.
+// A Start says where in the stream a group begins. At most one field may be set. The zero value is the
+// first message.
 type Start struct {
 	New bool      // after the last message that the stream has when the first member joins
 	At  time.Time // at the first message that was stored at this time or later
+	// Sequence starts at the message with this sequence, or at the next one that the stream has. It may be at
+	// most one higher than the stream's last sequence.
+	Sequence uint64
 }
 
 // ParseStart parses a Start from a command line or a configuration: "start", "new", a time in RFC 3339, a
-// date (2026-12-24, in local time), or a duration before now (90m).
+// date (2026-12-24, in local time), a duration before now (90m), or a sequence (112).
 func ParseStart(text string) (Start, error) {
 	if text == "" || text == "start" || text == "new" {
 		return Start{New: text == "new"}, nil
+	}
+	if seq, err := strconv.ParseUint(text, 10, 64); err == nil && seq > 0 {
+		return Start{Sequence: seq}, nil
 	}
 	if ago, err := time.ParseDuration(text); err == nil && ago > 0 {
 		return Start{At: time.Now().Add(-ago)}, nil
@@ -132,7 +140,19 @@ func ParseStart(text string) (Start, error) {
 			return Start{At: at}, nil
 		}
 	}
-	return Start{}, &ConfigError{"Start", fmt.Sprintf("%q is not valid; examples: start, new, 90m, 2026-12-24, 2026-12-24T18:00:00Z", text)}
+	return Start{}, &ConfigError{"Start", fmt.Sprintf("%q is not valid; examples: start, new, 90m, 2026-12-24, 2026-12-24T18:00:00Z, or a sequence from 1", text)}
+}
+
+func (s Start) check() error {
+	switch {
+	case s.New && !s.At.IsZero():
+		return &ConfigError{"Start", "it has both New and At"}
+	case s.Sequence > 0 && (s.New || !s.At.IsZero()):
+		return &ConfigError{"Start", "it has both Sequence and another field"}
+	case time.Until(s.At) > time.Minute:
+		return &ConfigError{"Start", "its time is in the future"}
+	}
+	return nil
 }
 
 func (c Config) withDefaults() (Config, error) {
@@ -159,8 +179,8 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Stream == "" {
 		return c, &ConfigError{"Stream", "it is empty"}
 	}
-	if (c.Output.Stream == "") != (c.Output.Progress == "") {
-		return c, &ConfigError{"Output", "it needs both Stream and Progress"}
+	if err := c.Output.check(); err != nil {
+		return c, err
 	}
 	if c.Output.Stream == c.Stream {
 		return c, &ConfigError{"Output", "its stream is the one that the group reads, so the group would consume its own progress: name another stream"}
@@ -172,11 +192,8 @@ func (c Config) withDefaults() (Config, error) {
 			return c, &ConfigError{f.name, fmt.Sprintf("a name has %d bytes, and at most %d are possible", len(f.value), maxNameBytes)}
 		}
 	}
-	if c.Start.New && !c.Start.At.IsZero() {
-		return c, &ConfigError{"Start", "it has both New and At"}
-	}
-	if time.Until(c.Start.At) > time.Minute {
-		return c, &ConfigError{"Start", "its time is in the future"}
+	if err := c.Start.check(); err != nil {
+		return c, err
 	}
 	if c.DeadLetter == c.Stream {
 		return c, &ConfigError{"DeadLetter", "it is the stream that the group reads: name another one"}

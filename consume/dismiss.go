@@ -13,7 +13,8 @@ import (
 
 // DismissWarnings ends the warnings of package status about messages that the group can never handle: those that the
 // stream deleted unread, and those with an invalid partition number. It also ends [ErrUnlisted] for the messages that
-// were skipped so far. It reports whether there was anything to dismiss. Messages
+// were skipped so far, and the warning about an incomplete [ResetGroup].
+// It reports whether there was anything to dismiss. Messages
 // that the group finds later cause a new warning, and [Stats] do not change.
 //
 // A group without members keeps losing messages, so the warning about those that were deleted since the last member left
@@ -43,6 +44,9 @@ func dismissWarnings(ctx context.Context, node *fabric.Node, cfg Config) (dismis
 	}
 	g, _ := consumerecord.ParseGroup(cfg.Group, values)
 	seen := consumerecord.Dismissal{Invalid: g.Audit.Invalid, Wrong: g.Audit.Wrong, LostAt: map[string]time.Time{}, Unlisted: map[int]uint64{}}
+	if g.Reset.Incomplete {
+		seen.ResetID = g.Reset.ID
+	}
 	for part, cur := range g.Cursors {
 		if seq := cur.SkippedMessages().Unlisted; seq > 0 {
 			seen.Unlisted[part] = seq

@@ -79,6 +79,10 @@
 // group handles the new messages that reuse their sequences. If the server's clock has gone back in the
 // meantime, it may miss some of them.
 //
+// # Replay
+//
+// [ResetGroup] moves a group without members to an earlier or a later position.
+//
 // # Concurrency
 //
 // Up to Config.Workers handlers run at the same time, each for a different key. Their messages are in

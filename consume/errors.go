@@ -20,7 +20,7 @@ var (
 	// ErrNotAtomic means that the stream of Config.Output does not support atomic publishing, which is
 	// needed to store outputs exactly once.
 	ErrNotAtomic = errors.New("consume: no atomic publishing")
-	// ErrNoGroup means that no group with that name has stored any progress.
+	// ErrNoGroup means that there is no consumer group with that name.
 	ErrNoGroup = errors.New("consume: no such group")
 	// ErrLost is the cause with which a handler's context is canceled if this member has not renewed its
 	// lease in time. Another member may have the partition.

@@ -171,6 +171,9 @@ func (oc *outputCommitter) sendOneByOne(ctx context.Context, b outputBatch) (las
 	return last, nil
 }
 
+// codeWriteInProgress is JetStream's code for a compare-and-set on a subject whose previous write is not replicated yet.
+const codeWriteInProgress = 10164
+
 // codeBatchTooLarge is JetStream's code for a batch that has more messages than the server allows.
 const codeBatchTooLarge = 10199
 

@@ -3,6 +3,8 @@ package consume
 import (
 	"context"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
@@ -16,6 +18,8 @@ type groupProgress struct {
 	filter   *consumerecord.Filter
 	lastSeq  uint64                 // the end of the stream
 	cursors  []consumerecord.Cursor // by partition
+	records  consumerecord.Group
+	stream   *jetstream.StreamInfo
 	// unlistedUpTo is the highest sequence that may belong to a skipped message which the cursors do not list. It is 0 if the
 	// stream has deleted all such messages, or an operator has dismissed them.
 	unlistedUpTo uint64
@@ -26,11 +30,11 @@ func readProgress(ctx context.Context, node *fabric.Node, cfg Config) (progress 
 	if err := token.Check("group", cfg.Group); err != nil {
 		return progress, nil, err
 	}
-	g, _, err := consumerecord.ReadGroup(ctx, inside.Host(node).Session.Bucket(), cfg.Group)
+	g, exists, err := consumerecord.ReadGroup(ctx, inside.Host(node).Session.Bucket(), cfg.Group)
 	if err != nil {
 		return progress, nil, err
 	}
-	if g.Cursors == nil {
+	if !exists {
 		return progress, nil, ErrNoGroup
 	}
 	progress.name, progress.keyToken, progress.filter = g.Start.Stream, g.Start.KeyToken, g.Start.Filter
@@ -44,6 +48,7 @@ func readProgress(ctx context.Context, node *fabric.Node, cfg Config) (progress 
 		done()
 		return progress, nil, err
 	}
+	progress.records, progress.stream = g, info
 	progress.lastSeq, progress.cursors = info.State.LastSeq, g.CursorsIn(info)
 	for i := range progress.cursors {
 		if seq := progress.cursors[i].SkippedMessages().Unlisted; seq >= info.State.FirstSeq && seq > g.Dismissal.Unlisted[i] {

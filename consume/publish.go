@@ -43,7 +43,7 @@ func explainRefusedPublish(nc *nats.Conn, err error, subjects []string) error {
 	_, refused := conn.Violation(last)
 	for _, filter := range subjects {
 		if token.Matches(refused, filter) {
-			return fmt.Errorf("%w: the NATS user may not publish to %s; grant it %q, as fabric-node permissions does with --publish", err, refused, filter)
+			return fmt.Errorf("%w: %w to %s; grant it %q, as fabric-node permissions does with --publish", err, errNotPermitted, refused, filter)
 		}
 	}
 	return err

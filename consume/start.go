@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/roster"
@@ -86,19 +87,38 @@ func (c *Consumer) newStartRecord(ctx context.Context, info *jetstream.StreamInf
 	if filter == nil && (units == 0 || units == consumerecord.DefaultPartitions) {
 		s.Partitions = consumerecord.DefaultPartitions
 	}
-	// Messages that were deleted before the group began are not lost to it.
-	s.Seq, s.LastAt = max(info.State.FirstSeq, 1)-1, info.State.LastTime
-	if c.cfg.Start != (Start{}) {
-		s.Seq = info.State.LastSeq
-	}
-	if at := c.cfg.Start.At; !at.IsZero() {
-		m, err := c.lookup.headerSince(ctx, at)
-		if m != nil {
-			s.Seq = m.Sequence - 1
+	s.LastAt = info.State.LastTime
+	s.Seq, err = c.cfg.Start.position(ctx, c.lookup, info)
+	return s, err
+}
+
+// position returns the sequence after which a group with this start begins. It is never before the stream's first message,
+// because messages that were deleted before the group began are not lost to it.
+func (s Start) position(ctx context.Context, lookup *messageLookup, info *jetstream.StreamInfo) (uint64, error) {
+	state := info.State
+	switch {
+	case s.New:
+		return state.LastSeq, nil
+	case !s.At.IsZero():
+		m, err := lookup.headerSince(ctx, s.At)
+		if m == nil {
+			return state.LastSeq, err
 		}
-		return s, err
+		return m.Sequence - 1, err
+	case s.Sequence > state.LastSeq+1:
+		return 0, &ConfigError{"Start", fmt.Sprintf("stream %s ends at sequence %d, so the group cannot start at %d", info.Config.Name, state.LastSeq, s.Sequence)}
 	}
-	return s, nil
+	return max(state.FirstSeq, s.Sequence, 1) - 1, nil
+}
+
+// warnIfStartIgnored logs that Config.Start has no effect on a group that exists. Whoever sets it there usually wants a replay.
+func (c *Consumer) warnIfStartIgnored() {
+	if c.isNew || c.cfg.Start == (Start{}) {
+		return
+	}
+	reset := advice.For(c.node.Cluster(), c.node.Env()).Command("consumer reset %s --from WHERE", c.cfg.Group)
+	c.cfg.Logger.Warn("the group exists, so it continues from its progress and ignores --from (Config.Start); to move it, stop its members and run: "+reset,
+		"stream", c.cfg.Stream, "group", c.cfg.Group)
 }
 
 // anyCursor returns one of the group's cursors, if it has any.

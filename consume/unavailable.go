@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
@@ -63,7 +64,8 @@ func retryAdminStep(ctx context.Context, node *fabric.Node, step func() error) e
 	bucket := inside.Host(node).Session.Bucket()
 	return retryUnavailable(ctx, func(err error) bool {
 		// A member creates a lost bucket again, but a passive node does not.
-		return isUnavailable(bucket, err) && !errors.Is(err, kv.ErrNoBucket) && !errors.Is(err, kv.ErrNoJetStream)
+		// A reset that has lost its partitions in the outage gets them again.
+		return (isUnavailable(bucket, err) || errors.Is(err, balance.ErrNotHeld)) && !errors.Is(err, kv.ErrNoBucket) && !errors.Is(err, kv.ErrNoJetStream)
 	}, step)
 }
 

@@ -22,6 +22,8 @@ func actionEvents(p kv.Past) []Event {
 		e.Type, e.Text = JobPaused, fmt.Sprintf("%s paused %s %s", r.PID, r.Name, r.Detail)
 	case actionrecord.ResumeJob:
 		e.Type, e.Text = JobResumed, fmt.Sprintf("%s resumed %s", r.PID, r.Name)
+	case actionrecord.ResetConsumer:
+		e.Type, e.Text = Reset, fmt.Sprintf("%s reset consumer group %s to %s", r.PID, r.Name, r.Detail)
 	default:
 		return nil
 	}

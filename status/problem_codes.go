@@ -48,6 +48,7 @@ const (
 	CodeConsumerMessagesLost     Code = "consumer_messages_lost"     // the stream deleted messages before the group had read them, or may have
 	CodeConsumerInvalidPartition Code = "consumer_invalid_partition" // some messages have no partition number, or a wrong one
 	CodeConsumerUnsafeSettings   Code = "consumer_unsafe_settings"   // a new group with these settings would be refused
+	CodeConsumerResetIncomplete  Code = "consumer_reset_incomplete"  // a reset was interrupted, so only some partitions have moved
 	CodeConsumerStuck            Code = "consumer_stuck"             // a message keeps failing, or its handler hangs
 	CodeConsumerBlocked          Code = "consumer_blocked"           // healthy keys wait behind a stuck key
 	CodeConsumerLagging          Code = "consumer_lagging"           // the oldest unhandled message is more than five minutes old

@@ -56,12 +56,23 @@ type Stream struct {
 	WrongPartition uint64 `json:"wrong_partition,omitempty"`
 	// Warning says why a new group with this group's settings would be refused. Do not trust it as markup.
 	Warning string `json:"warning,omitempty"`
+	// LastReset is the last time that an operator moved the group to another position, or nil.
+	LastReset *StreamReset `json:"last_reset,omitempty"`
 
 	inOrder         bool // partitions are blocked because of the fabric's level
 	partitions      int  // how many partitions the reports cover; 0 if they do not say
 	losingWhileIdle bool // the stream has deleted unread messages since the last member left
 	memberLosses    []memberLoss
 	deleted         bool // the stream does not exist in the fabric's JetStream
+}
+
+// A StreamReset describes a call of consume.ResetGroup.
+type StreamReset struct {
+	Sequence uint64     `json:"seq"` // the first message that the group was to handle
+	By       fabric.PID `json:"by"`
+	Time     time.Time  `json:"time"` // on the server's clock
+	// Incomplete is set if some partitions have not moved, because the reset is running or was interrupted.
+	Incomplete bool `json:"incomplete,omitempty"`
 }
 
 // A StreamError is an error that keeps recurring in a member of a consumer group.

@@ -4,7 +4,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
+	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 // A memberLoss is what one member of a consumer group has reported about messages that were deleted unread.
@@ -14,18 +16,23 @@ type memberLoss struct {
 	at                 time.Time
 }
 
-// addLosses adds the messages that the consumer groups can never handle, except those that an operator has dismissed.
+// addLosses adds the messages that the consumer groups can never handle, and their last resets. It leaves out what an
+// operator has dismissed.
 func (r *reader) addLosses(ctx context.Context, f *Fabric) error {
 	var keys []string
 	for _, s := range f.Streams {
-		keys = append(keys, consumerecord.AuditKey(s.Group), consumerecord.DismissalKey(s.Group))
+		keys = append(keys, consumerecord.AuditKey(s.Group), consumerecord.DismissalKey(s.Group), consumerecord.ResetKey(s.Group))
 	}
 	entries, err := r.bucket.GetAll(ctx, keys)
 	if err != nil {
 		return err
 	}
 	for i := range f.Streams {
-		f.Streams[i].addLosses(consumerecord.ParseAudit(entries[2*i].Value), consumerecord.ParseDismissal(entries[2*i+1].Value))
+		audit, dismissal, reset := entries[3*i], consumerecord.ParseDismissal(entries[3*i+1].Value), entries[3*i+2]
+		f.Streams[i].addLosses(consumerecord.ParseAudit(audit.Value), dismissal)
+		if r := consumerecord.ParseReset(reset.Value); r.ID != dismissal.ResetID && token.CheckPID(r.PID) == nil {
+			f.Streams[i].LastReset = &StreamReset{Sequence: r.Seq + 1, By: fabric.PID(r.PID), Time: reset.Stored.UTC(), Incomplete: r.Incomplete}
+		}
 	}
 	return nil
 }

@@ -34,6 +34,9 @@ func (f *Fabric) checkStreams() {
 		default:
 			f.checkActiveStream(s)
 		}
+		if at >= 0 {
+			f.checkReset(s, &f.Groups[at])
+		}
 	}
 }
 
@@ -41,6 +44,16 @@ func (f *Fabric) checkStreams() {
 func (f *Fabric) addStreamProblem(code Code, s *Stream, p Problem, format string, args ...any) {
 	p.Group = s.Group
 	f.addProblem(code, p, f.command("consumer show %s", s.Group), "group %s "+format, append([]any{s.Group}, args...)...)
+}
+
+// checkReset reports a reset that is incomplete, and is no longer running. A running reset is a member of the group.
+func (f *Fabric) checkReset(s *Stream, g *Group) {
+	r := s.LastReset
+	if r == nil || !r.Incomplete || slices.ContainsFunc(g.Members, func(h Holder) bool { return h.PID == r.By }) {
+		return
+	}
+	p := Problem{Severity: Warning, Fix: "stop its members, and repeat the reset: " + f.command("consumer reset %s --from %d", s.Group, r.Sequence)}
+	f.addStreamProblem(CodeConsumerResetIncomplete, s, p, "was only partly reset to message %d of %s, because %s was interrupted", r.Sequence, advice.Quote(s.Name), r.By)
 }
 
 // checkIdleStream reports a group without members. It omits the problems whose fix would need a member.

@@ -316,3 +316,35 @@ func TestMessagesWithWrongPartitionNumber(t *testing.T) {
 		o.after(time.Second)
 	})
 }
+
+// An interrupted reset is a problem until it is repeated or dismissed. A complete one also ends the stuck keys of the last report.
+func TestResetIsShown(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		o := newOrderStream(t, s, jetstream.StreamConfig{})
+		o.publish(3)
+		o.consume("a", consume.Config{}, fail)()
+		cfg := consume.Config{Group: "bills", Start: consume.Start{New: true}}
+		interrupt := func() {
+			defer s.Intercept("$KV.fab_shop_production.d.bills.cursor-40", func([]byte) []byte { return nil })()
+			if _, err := consume.ResetGroup(natstest.Within(t, 2*time.Second), o.members["a"], cfg); err == nil {
+				t.Fatal("the reset was not interrupted")
+			}
+		}
+		interrupt()
+		time.Sleep(time.Second)
+		problems := o.read(o.connectionOnlyConfig()).Problems
+		if !slices.ContainsFunc(problems, func(p status.Problem) bool {
+			return p.Code == status.CodeConsumerResetIncomplete && strings.Contains(p.Fix, "consumer reset bills --from 4")
+		}) {
+			t.Errorf("the problems are %s, want the incomplete reset", text(t, problems))
+		}
+		natstest.Must(consume.ResetGroup(t.Context(), o.members["a"], cfg))(t)
+		if got, _ := o.after(time.Second); got.LastReset.Sequence != 4 || got.LastReset.By != "a" || got.StuckKeys != 0 || got.Behind != 0 {
+			t.Errorf("after the reset, the group is %s", text(t, got))
+		}
+		interrupt()
+		o.after(time.Second, status.CodeConsumerResetIncomplete)
+		natstest.Must(consume.DismissWarnings(t.Context(), o.members["a"], cfg))(t)
+		o.after(time.Second)
+	})
+}

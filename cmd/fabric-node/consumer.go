@@ -19,13 +19,13 @@ import (
 )
 
 func newConsumer(a *cli.App) *cobra.Command {
-	return cli.NewNoun("consumer", "Inspect consumer groups, skip and retry their messages",
+	return cli.NewNoun("consumer", "Inspect consumer groups, skip, retry and replay their messages",
 		`A consumer group is a set of processes that share the messages of a JetStream stream, in
 order per key. fabric-node consume runs a member of one. Unless its members set --group, a
 group has the name of its stream.
 
 Guide: docs/streams.md`,
-		newConsumerList(a), newConsumerShow(a), newConsumerSkip(a), newConsumerRetry(a), newConsumerDismiss(a), newConsumerDelete(a))
+		newConsumerList(a), newConsumerShow(a), newConsumerSkip(a), newConsumerRetry(a), newConsumerReset(a), newConsumerDismiss(a), newConsumerDelete(a))
 }
 
 // withConsumer calls f with a passive node and the named consumer group, within --timeout. An unknown name has exit

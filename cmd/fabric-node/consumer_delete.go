@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
@@ -28,8 +29,8 @@ also be allowed to purge that stream, because the group keeps its progress there
   fabric-node consumer delete -k shop mails --yes`,
 		Args: cli.Exactly(1, 1, "GROUP"),
 		RunE: a.OneShot(func(ctx context.Context, args []string) error {
-			if (output.Stream == "") != (output.Progress == "") {
-				return exit.Usagef("use --output-stream and --output-progress together")
+			if err := checkOutputFlags(output); err != nil {
+				return err
 			}
 			var group consume.GroupInfo
 			err := withConsumer(ctx, a, args[0], func(_ context.Context, _ *fabric.Node, g consume.GroupInfo) error {
@@ -50,10 +51,22 @@ also be allowed to purge that stream, because the group keeps its progress there
 	}
 	fs := cmd.Flags()
 	confirm.Bind(fs)
+	bindOutputFlags(fs, &output)
+	return cmd
+}
+
+// bindOutputFlags adds the flags that name the output of a group which has not recorded it.
+func bindOutputFlags(fs *pflag.FlagSet, output *consume.Output) {
 	fs.StringVar(&output.Stream, "output-stream", "", "the group's output `STREAM`")
 	fs.StringVar(&output.Progress, "output-progress", "", "the group's progress `SUBJECT` in that stream")
 	cli.GroupFlags(fs, "Flags for a group whose output consumer show does not list", "output-stream", "output-progress")
-	return cmd
+}
+
+func checkOutputFlags(output consume.Output) error {
+	if (output.Stream == "") != (output.Progress == "") {
+		return exit.Usagef("use --output-stream and --output-progress together")
+	}
+	return nil
 }
 
 // deleteConsumer joins as a guest, because deleting a group needs a session but should not show up as a member.

@@ -24,7 +24,7 @@ func newConsumerDismiss(a *cli.App) *cobra.Command {
 read them, and about messages with an invalid partition number. Run it after you have fixed
 the cause. It changes no message, and the warnings return if the group finds more of them.
 It also ends the notice of consumer show and consumer retry --all about skipped messages that
-the group no longer lists.
+the group no longer lists, and the warning about an interrupted consumer reset.
 
 While a group has no members, the warning about messages that its stream has deleted in
 that time remains. Start a member first, or delete the group.`,
@@ -39,7 +39,7 @@ that time remains. Start a member first, or delete the group.`,
 				case !a.Table():
 					return a.Object(dismissalObject{g.Name, dismissed})
 				case dismissed:
-					a.Note("dismissed the warnings of group %s about lost, invalid and unlisted messages", g.Name)
+					a.Note("dismissed the warnings of group %s about lost and invalid messages, unlisted skips and interrupted resets", g.Name)
 				default:
 					a.Note("the members of group %s have reported no new lost or invalid messages", g.Name)
 				}

@@ -50,6 +50,8 @@ func TestConsumerVerbs(t *testing.T) {
 	shop(exit.NotFound, "consumer skip bills 99")
 	shop(exit.Failed, "consumer delete bills --yes").stderr("in use by worker")
 
+	shop(exit.Failed, "consumer reset bills --from start --yes").stderr("in use by worker")
+
 	shop(exit.OK, "consumer skip bills 1 --timeout 1m -o ndjson").stdout(`{"group":"bills","action":"skip","seq":1,"count":1}`)
 	shop(exit.OK, "consumer skip bills 2 --timeout 1m").stderr("fabric-node consumer retry bills 2 -k shop")
 	until(`"skipped":\[1,2\]`, "consumer show bills -o ndjson")
@@ -67,6 +69,16 @@ func TestConsumerVerbs(t *testing.T) {
 
 	natstest.Check(t, node.Leave(t.Context()))
 	until("would delete consumer group bills", "consumer delete bills --dry-run")
+	shop(exit.Usage, "consumer reset bills").stderr("--from is missing")
+	shop(exit.Usage, "consumer reset bills --from soon").stderr("--from", "start, new")
+	shop(exit.Usage, "consumer reset bills --from 5 --yes").stderr("--from", "ends at sequence 3")
+	shop(exit.Usage, "consumer reset bills --from 2").stderr("use --yes")
+	shop(exit.NotFound, "consumer reset bils --from 2").stderr("did you mean bills?")
+	shop(exit.OK, "consumer reset bills --from start --dry-run").stdout("would reset consumer group bills to message 1 of ORDERS: 3 messages would be handled again")
+	shop(exit.OK, "consumer reset bills --from 2 --yes -o ndjson").stdout(`{"group":"bills","stream":"ORDERS","seq":2,"repeated":2,"passed_over":0,"dry_run":false}`)
+	shop(exit.OK, "consumer reset bills --from new --yes").stdout("0 messages will be handled again, and 2 messages passed over")
+	until(`RESET\n.*bills.*to 4, `, "status")
+	until("reset consumer group bills to message 4 of ORDERS", "history")
 	shop(exit.Usage, "consumer delete bills").stderr("use --yes")
 	shop(exit.OK, "consumer rm bills --yes -o ndjson").stdout(`{"kind":"consumer","name":"bills","dry_run":false}`)
 	shop(exit.OK, "consumer list -o ndjson").stdout(`{"consumers":[]}`)

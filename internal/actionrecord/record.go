@@ -37,6 +37,9 @@ const (
 	ResumeJob Action = "resume"
 )
 
+// ResetConsumer means that the consumer group Name was moved to the position in Detail.
+const ResetConsumer Action = "reset"
+
 // A Record is the last action in a fabric.
 type Record struct {
 	Key    string `json:"key"`

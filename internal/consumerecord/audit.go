@@ -19,6 +19,7 @@ type Dismissal struct {
 	LostAt   map[string]time.Time `json:"lost_at,omitempty"`  // Report.LostAt, by PID
 	Wrong    uint64               `json:"wrong,omitempty"`    // Audit.Wrong
 	Unlisted map[int]uint64       `json:"unlisted,omitempty"` // by partition, up to which sequence its list of skipped messages is incomplete
+	ResetID  string               `json:"reset,omitempty"`    // of an incomplete Reset
 }
 
 // IncludesLoss reports whether the loss that a member reported at the given time is dismissed.
@@ -36,7 +37,7 @@ func (d Dismissal) Includes(other Dismissal) bool {
 			return false
 		}
 	}
-	return d.Invalid >= other.Invalid
+	return d.Invalid >= other.Invalid && (other.ResetID == "" || other.ResetID == d.ResetID)
 }
 
 // ParseAudit decodes a stored audit. It returns the zero value for a missing or invalid one.

@@ -25,6 +25,7 @@ type Group struct {
 	Output    OutputClaim
 	Audit     Audit
 	Dismissal Dismissal
+	Reset     Reset
 }
 
 // ParseGroup picks the records of a group from entries of the bucket. ok is false if they are not those of a consumer group.
@@ -38,6 +39,8 @@ func ParseGroup(name string, entries []kv.Entry) (g Group, ok bool) {
 			g.Output = ParseOutputClaim(e.Value)
 		case AuditKey(name):
 			g.Audit = ParseAudit(e.Value)
+		case ResetKey(name):
+			g.Reset = ParseReset(e.Value)
 		case DismissalKey(name):
 			g.Dismissal = ParseDismissal(e.Value)
 		}

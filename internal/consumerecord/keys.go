@@ -11,6 +11,7 @@
 //	output       an [OutputClaim]
 //	audit        an [Audit]
 //	dismissed    a [Dismissal]
+//	reset        a [Reset]
 //
 // Each member also stores a [Report] under its own PID, and a group with an output stores an [OutputCursor] for each
 // partition in its output stream.
@@ -27,8 +28,9 @@ import (
 const (
 	startName    = "start"
 	cursorPrefix = "cursor-"
-	// AuditName is the name of the [Audit] among the values of the balance group.
+	// These are the names of the [Audit] and the [Reset] among the values of the balance group.
 	AuditName = "audit"
+	ResetName = "reset"
 )
 
 // CursorName returns the name of a partition's [Cursor] among the values of the balance group.
@@ -41,6 +43,7 @@ func RequestsKey(group string) string         { return bucketkey.GroupValue(grou
 func OutputClaimKey(group string) string      { return bucketkey.GroupValue(group, "output") }
 func AuditKey(group string) string            { return bucketkey.GroupValue(group, AuditName) }
 func DismissalKey(group string) string        { return bucketkey.GroupValue(group, "dismissed") }
+func ResetKey(group string) string            { return bucketkey.GroupValue(group, ResetName) }
 func ReportKey(pid, group string) string      { return bucketkey.ConsumerReport(pid, group) }
 
 // AllValues returns a pattern for the keys of all records of a group, except its reports.

@@ -45,6 +45,9 @@ func (b *bridge) consumeConfig(cmd *command) (cfg consume.Config, err error) {
 	if err != nil {
 		return cfg, exit.Usagef("\"from\": %w", err)
 	}
+	if cmd.From == "start" { // the same position, but an existing group warns that it ignores it
+		cfg.Start.Sequence = 1
+	}
 	return cfg, nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
 	"github.com/natsfabric/natsfabric/status"
@@ -81,14 +82,26 @@ func limitsTable(f *status.Fabric) *screen.Table {
 	return t
 }
 
+// resetShownFor is how long the reset of a consumer group is shown. It explains a backlog, or the absence of one.
+const resetShownFor = 24 * time.Hour
+
 func streamsTable(f *status.Fabric) *screen.Table {
-	t := screen.NewTable("STREAM", "GROUP", ">MEMBERS", ">BEHIND", ">OLDEST", ">STUCK", ">SKIPPED")
+	wasReset := func(s status.Stream) bool { return s.LastReset != nil && f.Time.Sub(s.LastReset.Time) < resetShownFor }
+	columns := []string{"STREAM", "GROUP", ">MEMBERS", ">BEHIND", ">OLDEST", ">STUCK", ">SKIPPED"}
+	if slices.ContainsFunc(f.Streams, wasReset) {
+		columns = append(columns, "RESET")
+	}
+	t := screen.NewTable(columns...)
 	for _, s := range f.Streams {
 		oldest := ""
 		if !s.Oldest.IsZero() {
 			oldest = screen.Age(f.Time.Sub(s.Oldest))
 		}
-		t.Add(s.Name, s.Group, s.Members, backlogText(s), oldest, s.StuckKeys, s.Skipped)
+		row := []any{s.Name, s.Group, s.Members, backlogText(s), oldest, s.StuckKeys, s.Skipped}
+		if wasReset(s) {
+			row = append(row, fmt.Sprintf("to %d, %s ago", s.LastReset.Sequence, shortAge(f.Time.Sub(s.LastReset.Time))))
+		}
+		t.Add(row...)
 	}
 	return t
 }
