@@ -157,6 +157,10 @@ func TestPermissionsConsume(t *testing.T) {
 			if lag, err := consume.ReadLag(natstest.Within(t, waitTimeout), m, consume.Config{Group: "g"}); err != nil || lag.Behind != 0 {
 				t.Errorf("ReadLag = %+v, %v", lag, err)
 			}
+			reset, err := consume.ResetGroup(natstest.Within(t, waitTimeout), m, consume.Config{Group: "g", Start: consume.Start{At: time.Unix(1, 0)}})
+			if err != nil || reset.Repeated != messages {
+				t.Errorf("ResetGroup = %+v, %v, want %d repeated messages", reset, err, messages)
+			}
 			checkNoViolations(t, r.server)
 		})
 	}
