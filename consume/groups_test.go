@@ -105,3 +105,18 @@ func TestRetrySkipped(t *testing.T) {
 		b.noRepeats()
 	})
 }
+
+// A group whose first member failed before it joined has only values. They stay deleted if the server crashes afterwards.
+func TestDeletedGroupDoesNotReturnAfterServerCrash(t *testing.T) {
+	withFixture(t, func(t *testing.T, b *fixture) {
+		operator, ctx := b.node("operator"), natstest.Within(t, 5*time.Minute)
+		start := func([]byte) ([]byte, error) { return []byte(`{"partitions":64,"stream":"ORDERS"}`), nil }
+		natstest.Check(t, updateRecord(ctx, bucketOf(operator), consumerecord.StartKey("g"), 0, start))
+		natstest.Check(t, DeleteGroup(ctx, operator, Config{Group: "g"}))
+		time.Sleep(3 * time.Second)
+		b.s.RestartAsAfterCrash()
+		if groups := natstest.Must(ListGroups(ctx, operator))(t); len(groups) > 0 {
+			t.Errorf("the deleted group is back: %+v", groups)
+		}
+	})
+}

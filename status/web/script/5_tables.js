@@ -63,7 +63,12 @@ function consumerRows(f) {
   }), rowsOfConsumer)
 }
 
-// rowsOfConsumer returns the row of a consumer group, followed by its stuck keys.
+// A reset is shown for a day, because it explains a backlog, or the absence of one.
+const resetShownFor = 24 * 3600e3
+const resetRows = ({ group, last_reset: r }) => r && serverNow() - Date.parse(r.time) < resetShownFor
+  ? [noteRow(`${group} reset`, `${r.incomplete ? 'partly reset' : 'reset'} to message ${r.seq} by ${r.by}, ${formatAge(r.time)} ago`)] : []
+
+// rowsOfConsumer returns the row of a consumer group, followed by a recent reset and its stuck keys.
 const rowsOfConsumer = s => [
   keyed(el('tr', '',
     td('', s.group),
@@ -73,6 +78,7 @@ const rowsOfConsumer = s => [
     td(s.stuck_keys ? 'num full' : 'num', String(s.stuck_keys)),
     td('num wide', formatNumber(s.skipped)),
     td(s.members || !s.behind ? 'num' : 'num full', String(s.members))), s.group),
+  ...resetRows(s),
   ...s.stuck.slice(0, maxListedStuckKeys).map(k => noteRow(`${s.group} key ${k.key}`,
     isolated(k.key), `: message ${k.seq}, ${plural(k.attempts, 'attempt')} in ${formatAge(k.since) || formatDuration(0)}`,
     k.failure ? ': ' : '', isolated(k.failure))),
