@@ -208,11 +208,11 @@ var troubles = slices.Concat([]trouble{{
 }, {
 	name: "index without a worker",
 	begin: func(n *troubleFabric) func() {
-		n.start("look", "balance", "-p", "crawl", "-i", "look", "-s", n.url("u"))
+		n.start("look", "balance", "-i", "look", "-s", n.url("u"))
 		n.until("balance", `holds indices without a worker`, n.procs["look"].log.String)
 		return func() { n.stopProcess("look") }
 	},
-	problems: `^look holds 1 index of crawl, but runs no worker$`, doctor: 1, alerts: "group_member_idle", history: `look joined`, leader: "web-1",
+	problems: `^look holds 1 index of default, but runs no worker$`, doctor: 1, alerts: "group_member_idle", history: `look joined`, leader: "web-1",
 }, {
 	name: "dead letter",
 	begin: func(n *troubleFabric) func() {
