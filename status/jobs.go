@@ -6,6 +6,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/natsfabric/natsfabric/election"
@@ -127,16 +128,17 @@ func (r *reader) readJobs(ctx context.Context, s *snapshot) error {
 	}) {
 		return nil
 	}
+	var pausesErr error
+	var wg sync.WaitGroup // both lists share their round trips
+	if !s.past {
+		wg.Go(func() { s.pauses, pausesErr = r.readPauses(ctx) })
+	}
 	entries, err := r.bucket.List(ctx, bucketkey.ElectionValue("*", electionrecord.JobValue))
-	if err != nil {
+	wg.Wait()
+	if err = cmp.Or(err, pausesErr); err != nil {
 		return err
 	}
 	s.jobs = slices.DeleteFunc(entries, func(e kv.Entry) bool { return e.Value == nil })
-	if len(s.jobs) > 0 && !s.past {
-		if s.pauses, err = r.readPauses(ctx); err != nil {
-			return err
-		}
-	}
 	r.jobs, r.asked = len(s.jobs) > 0, map[string]uint64{}
 	for _, e := range s.elections {
 		r.asked[e.Key] = e.Rev

@@ -136,7 +136,7 @@ func TestRoundTrips(t *testing.T) {
 		{"first run of a job", "lead new --once 1m" + command, 20},
 		{"later run of a job", "lead old --once 1m --label old" + command, 18},
 		{"member list", "member list", 7},
-		{"status", "status", 8},
+		{"status", "status", 7},
 	} {
 		natstest.RunBubble(t, tt.name, func(t *testing.T, s *natstest.Server) {
 			t.Cleanup(func() { time.Sleep(2 * roundTrip) }) // for the last delayed bytes
