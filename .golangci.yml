@@ -35,6 +35,8 @@ linters:
         - (net/http.ResponseWriter).Write
         # These fail only if their context ends, which the caller's loop checks next.
         - github.com/natsfabric/natsfabric/internal/pause.For
+        - github.com/natsfabric/natsfabric/internal/pause.SlowBackoff
+        - github.com/natsfabric/natsfabric/internal/pause.BeforeRetry
         - github.com/natsfabric/natsfabric/internal/pause.Backoff
     errorlint:
       errorf: false # %v is deliberate where callers must not match the cause

@@ -234,7 +234,7 @@ func (r *reconciler) startFencing(v *roster.View, hold *lease.Hold) {
 		}
 		r.foreignFence = foreign
 		if len(grants) < wanted.Count() {
-			pause.Backoff(ctx, 3)
+			pause.BeforeRetry(ctx)
 		}
 		r.fenced <- grants
 	})

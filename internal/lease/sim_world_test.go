@@ -121,7 +121,7 @@ func (w *simWorld) bucket(nc *nats.Conn, lease time.Duration, logger *slog.Logge
 func (w *simWorld) runProcess(p *simProc, r *rand.Rand) {
 	nc, err := w.connect(p.link)
 	if err != nil {
-		pause.Backoff(p.ctx, 3) // cut off, or the server is down
+		pause.BeforeRetry(p.ctx) // cut off, or the server is down
 		return
 	}
 	defer nc.Close()

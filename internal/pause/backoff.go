@@ -17,6 +17,17 @@ const (
 // doubles up to 200 ms, plus a jitter of up to a quarter. If ctx ends first, Backoff returns its cause.
 func Backoff(ctx context.Context, attempt int) error { return For(ctx, BackoffDelay(attempt)) }
 
+// maxSlowBackoffDelay is the longest delay of SlowBackoff.
+const maxSlowBackoffDelay = 32 * maxBackoffDelay
+
+// SlowBackoff is [Backoff] for a failure that lasts until an operator acts. Its delay starts at 200 ms and doubles up to 6.4 s.
+func SlowBackoff(ctx context.Context, attempt int) error {
+	return For(ctx, addJitter(Exponential(maxBackoffDelay, maxSlowBackoffDelay, attempt)))
+}
+
+// BeforeRetry waits for the longest delay of [Backoff]. It is for a caller that does not count its attempts.
+func BeforeRetry(ctx context.Context) error { return For(ctx, addJitter(maxBackoffDelay)) }
+
 // BackoffUpTo is like [Backoff], but also caps the delay at limit before it adds the jitter.
 func BackoffUpTo(ctx context.Context, attempt int, limit time.Duration) error {
 	return For(ctx, addJitter(Exponential(firstBackoffDelay, min(limit, maxBackoffDelay), attempt)))

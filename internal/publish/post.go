@@ -89,7 +89,7 @@ func (pub *Publisher) mustQueue(canShare bool) bool {
 func (pub *Publisher) wakeRun() {
 	if !pub.busy {
 		pub.busy = true
-		pub.wake <- struct{}{} // never blocks: there is one send for each time that busy is set
+		pub.wake.Set()
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/call"
 	"github.com/natsfabric/natsfabric/internal/conn"
+	"github.com/natsfabric/natsfabric/internal/wake"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -45,7 +46,7 @@ type Publisher struct {
 	cfg  Config
 	ctx  context.Context // ends when the node closes
 	nc   *nats.Conn
-	wake chan struct{} // capacity 1: signals to Run that busy was set
+	wake wake.Signal // signals to Run that busy was set
 	// failing is set while publishes fail. Senders then publish directly, so that they get the error from
 	// their own call.
 	failing    atomic.Bool
@@ -72,7 +73,7 @@ type Publisher struct {
 // New returns a publisher that works until ctx ends. The caller must call Run in a goroutine, and Close
 // before it cancels ctx.
 func New(ctx context.Context, cfg Config) *Publisher {
-	pub := &Publisher{cfg: cfg, ctx: ctx, nc: cfg.NC, wake: make(chan struct{}, 1), start: time.Now()}
+	pub := &Publisher{cfg: cfg, ctx: ctx, nc: cfg.NC, wake: wake.NewSignal(), start: time.Now()}
 	pub.queueSpace = sync.NewCond(&pub.mu)
 	pub.queue.lastActive = -time.Hour // the first message is not part of a burst
 	pub.offline.maxMessages, pub.offline.maxBytes = cfg.OfflineMessages, cfg.OfflineBytes
@@ -115,7 +116,7 @@ func (pub *Publisher) Hold() (release func()) {
 	pub.mu.Lock()
 	defer pub.mu.Unlock()
 	pub.busy = true
-	return func() { pub.wake <- struct{}{} }
+	return pub.wake.Set
 }
 
 // Queued returns the number of messages that are queued for Run. It is for tests.

@@ -14,6 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/latest"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/wake"
 )
 
 // coordinate writes views until the grant ends or the context until is canceled, and then returns nil. It
@@ -40,13 +41,8 @@ func (r *Roster) coordinate(until context.Context, g *lease.Grant) error {
 		sweep.Go(func() { r.bucket.SweepUntil(ctx) })
 		defer func() { cancel(); sweep.Wait() }()
 	}
-	removed := make(chan struct{}, 1) // capacity 1: somebody may have removed the view
-	stop, err := r.bucket.OnRemoval(r.key, func() {
-		select {
-		case removed <- struct{}{}:
-		default:
-		}
-	})
+	removed := wake.NewSignal() // somebody may have removed the view
+	stop, err := r.bucket.OnRemoval(r.key, removed.Set)
 	if err != nil {
 		return unlessCanceled(ctx, err)
 	}
