@@ -12,9 +12,9 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -123,7 +123,7 @@ func TestForgetGroup(t *testing.T) {
 			if strings.HasSuffix(m.Subject, ".d.g.cart") { // while Forget removes the group, a process joins it
 				go func() { joined <- joinGroupOn(t, next, nil, Config{Mode: StrictIndex}) }()
 				for record := (kv.Entry{}); record.Value == nil; time.Sleep(time.Millisecond) {
-					record, _ = inside.Host(next).Session.Bucket().Get(t.Context(), lease.KeyGroupMember("g", "b"))
+					record, _ = inside.Host(next).Session.Bucket().Get(t.Context(), bucketkey.GroupMember("g", "b"))
 				}
 			}
 			if strings.HasSuffix(m.Subject, ".v.g.g") { // the server may take its time to remove what says that there is no view
@@ -135,7 +135,7 @@ func TestForgetGroup(t *testing.T) {
 		session := inside.Host(x).Session
 		forget := func(when string, dry bool, want ...string) {
 			t.Helper()
-			if got, err := session.Forget(within(t, time.Minute), lease.Groups, age, dry); err != nil || !slices.Equal(got, want) {
+			if got, err := session.Forget(within(t, time.Minute), bucketkey.AllGroupClaims, age, dry); err != nil || !slices.Equal(got, want) {
 				t.Errorf("%s, Forget, dry: %v = %q, %v, want %q", when, dry, got, err, want)
 			}
 		}
@@ -158,7 +158,7 @@ func TestForgetGroup(t *testing.T) {
 		time.Sleep(2 * age) // Forget has taken the coordinator's claim for a moment
 		link.Cut()
 		time.Sleep(2 * ttl)
-		dead := natstest.Must(session.Bucket().Get(t.Context(), lease.KeyPID("w")))(t)
+		dead := natstest.Must(session.Bucket().Get(t.Context(), bucketkey.PIDClaim("w")))(t)
 		// The server removes it after a week.
 		natstest.Must(session.Bucket().Put(t.Context(), kv.Write{Key: dead.Key, GuardRev: dead.Rev, Absent: true}))(t)
 		forget("after a crash", true, "g")

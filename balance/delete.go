@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
@@ -38,7 +39,7 @@ func Delete(ctx context.Context, node *fabric.Node, group string) error {
 		// Forget takes the coordinator's claim, which keeps the group from being used meanwhile. If a crashed
 		// coordinator still holds the claim, the first call only releases it.
 		const anyAge = time.Duration(math.MinInt64)
-		deleted, err := session.Forget(ctx, lease.KeyRoster(lease.RosterGroup(group)), anyAge, false)
+		deleted, err := session.Forget(ctx, bucketkey.RosterClaim(bucketkey.GroupRoster(group)), anyAge, false)
 		if errors.Is(err, lease.ErrPassive) {
 			err = fabric.ErrPassive
 		}
@@ -68,7 +69,7 @@ func CheckDelete(ctx context.Context, node *fabric.Node, group string) error {
 	if len(members) > 0 {
 		return &InUseError{Group: group, Members: members}
 	}
-	view, err := bucket.Get(ctx, lease.KeyView(lease.RosterGroup(group)))
+	view, err := bucket.Get(ctx, bucketkey.View(bucketkey.GroupRoster(group)))
 	if err == nil && view.Value == nil {
 		err = ErrNoGroup
 	}
@@ -106,7 +107,7 @@ func liveMembers(ctx context.Context, bucket *kv.Bucket, group string) ([]fabric
 }
 
 func deleteEvictions(ctx context.Context, bucket *kv.Bucket, group string) error {
-	entries, err := bucket.List(ctx, evictionKey(group, "*"))
+	entries, err := bucket.List(ctx, bucketkey.Eviction(group, "*"))
 	if err != nil {
 		return err
 	}

@@ -10,13 +10,13 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/memberrecord"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
-	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 // An eviction is the stored request of an operator that a member gets no work. It applies to the
@@ -31,8 +31,6 @@ type eviction struct {
 	// is zero if the member record lacks that time.
 	Node time.Time `json:"node,omitzero"`
 }
-
-func evictionKey(group, pid string) string { return "x." + group + "." + token.WritePID(pid) }
 
 // evictionTTL is how long the server keeps an eviction. After that, coordinators rely on the view, which
 // also says that the member is evicted.
@@ -93,7 +91,7 @@ func setEvicted(ctx context.Context, node *fabric.Node, group string, pid fabric
 	if !ok {
 		return fmt.Errorf("balance: evict %s: %w", pid, ErrNoMember)
 	}
-	x := eviction{Key: evictionKey(group, string(pid)), PID: string(pid), Since: time.Now().UTC(), Nonce: nuid.Next()}
+	x := eviction{Key: bucketkey.Eviction(group, string(pid)), PID: string(pid), Since: time.Now().UTC(), Nonce: nuid.Next()}
 	if evicted {
 		e, err := host.Session.Bucket().Get(ctx, memberrecord.Key(group, x.PID))
 		if err != nil {

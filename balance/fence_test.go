@@ -8,9 +8,9 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/placement"
 )
@@ -127,7 +127,7 @@ func TestLateFences(t *testing.T) {
 		a := joinGroup(t, s, "a", cfg)
 		first := tokens(a)
 		natstest.Check(t, put(a, 1))
-		fences, err := a.member.host.Session.Bucket().Keys(t.Context(), lease.KeyFence("g", "*"))
+		fences, err := a.member.host.Session.Bucket().Keys(t.Context(), bucketkey.Fence("g", "*"))
 		if token, _ := a.Token(1); err != nil || len(fences) != 2 || token == 0 || token != first[1] {
 			t.Errorf("after one Put the fences are %q, %v, and the token is %d, want two fences and %d", fences, err, token, first[1])
 		}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/memberrecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -26,7 +27,7 @@ func TestLevelGroups(t *testing.T) {
 	if got, ok := memberrecord.Parse(kv.Entry{Key: w.Key, Value: g.JSON("wish", encoded(t, w))}); !ok || got != w {
 		t.Errorf("the member record of level 1 is read as %+v, %v, want %+v", got, ok, w)
 	}
-	x := eviction{Key: evictionKey("g1", "a"), PID: "a", Inc: inc, Since: since, Nonce: nonce, Node: since}
+	x := eviction{Key: bucketkey.Eviction("g1", "a"), PID: "a", Inc: inc, Since: since, Nonce: nonce, Node: since}
 	if got, ok := parseEviction(kv.Entry{Key: x.Key, Value: g.JSON("eviction", encoded(t, x))}); !ok || got != x {
 		t.Errorf("the eviction of level 1 is read as %+v, %v, want %+v", got, ok, x)
 	}

@@ -15,9 +15,9 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/memberrecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/placement"
@@ -67,7 +67,7 @@ func TestCounterForgetsMembers(t *testing.T) {
 	if _, ok := c.reservedUntil["here"]; !ok || len(c.reservedUntil) != 1 {
 		t.Errorf("the coordinator keeps the places of %v", c.reservedUntil)
 	}
-	x := eviction{Key: evictionKey("g", "gone"), PID: "gone", Inc: 5}
+	x := eviction{Key: bucketkey.Eviction("g", "gone"), PID: "gone", Inc: 5}
 	value := encoded(t, x)
 	c.applyEviction(kv.Entry{Key: x.Key, Rev: 2, Value: value})
 	c.applyEviction(kv.Entry{Key: x.Key, Rev: 3, Value: []byte("foreign")})
@@ -387,7 +387,7 @@ func TestStrictAfterAllHaveLeft(t *testing.T) {
 			wg.Go(func() { leaveGroup(t, b) })
 			wg.Wait()
 			time.Sleep(5 * time.Minute)
-			names, err := inside.Host(n).Session.Forget(t.Context(), lease.Groups, time.Minute, true)
+			names, err := inside.Host(n).Session.Forget(t.Context(), bucketkey.AllGroupClaims, time.Minute, true)
 			if err != nil || !slices.Equal(names, []string{"g"}) {
 				t.Errorf("%v could be forgotten, %v; want g", names, err)
 			}

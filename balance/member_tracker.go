@@ -6,6 +6,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/memberrecord"
 	"github.com/natsfabric/natsfabric/internal/placement"
@@ -27,7 +28,7 @@ func (m *member) trackMembers(ctx context.Context, before *roster.View, report f
 		return err
 	}
 	defer watch.Close()
-	evictions, err := m.host.Session.Bucket().Watch(ctx, evictionKey(m.cfg.Group, "*"))
+	evictions, err := m.host.Session.Bucket().Watch(ctx, bucketkey.Eviction(m.cfg.Group, "*"))
 	if err != nil {
 		return err
 	}

@@ -7,8 +7,8 @@ import (
 	"sync"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -47,7 +47,7 @@ func Observe(ctx context.Context, node *fabric.Node, cfg Config) (*Group, error)
 // The caller must close the result.
 func followViews(ctx context.Context, node *fabric.Node, group string) (*roster.Roster, error) {
 	host := inside.Host(node)
-	views, err := roster.Start(ctx, roster.Config{Name: lease.RosterGroup(group), Session: host.Session, Signals: host.Signals, Logger: host.Logger})
+	views, err := roster.Start(ctx, roster.Config{Name: bucketkey.GroupRoster(group), Session: host.Session, Signals: host.Signals, Logger: host.Logger})
 	if err != nil {
 		return nil, err
 	}

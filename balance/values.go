@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-func valueKey(group, key string) string { return lease.KeyValue(group, token.WritePID(key)) }
+func valueKey(group, key string) string { return bucketkey.GroupValue(group, token.WritePID(key)) }
 
 // checkKey returns a [*NameError] unless key has the syntax of a PID. Unlike PIDs, keys have no reserved
 // names.

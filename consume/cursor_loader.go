@@ -10,9 +10,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -171,7 +171,7 @@ func (l *cursorLoader) bucketIsUnreplicated() bool {
 // getUnreplicated is a cursorGetter for a bucket with one replica. It saves the write with which Group.Get
 // rules out a stale replica.
 func (l *cursorLoader) getUnreplicated(ctx context.Context, key string) ([]byte, error) {
-	e, err := l.bucket.Get(ctx, lease.KeyValue(l.cfg.Group, key))
+	e, err := l.bucket.Get(ctx, bucketkey.GroupValue(l.cfg.Group, key))
 	if e.Foreign {
 		return l.group.Get(ctx, key) // it returns the proper error
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/advice"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -72,7 +72,7 @@ func (c *Consumer) newStartRecord(ctx context.Context, info *jetstream.StreamInf
 		}
 		return s, c.checkStart(ctx, consumerecord.Start{Stream: cur.Stream, KeyToken: cur.KeyToken}, filter)
 	}
-	e, err := c.bucket.Get(ctx, lease.KeyView(lease.RosterGroup(c.cfg.Group)))
+	e, err := c.bucket.Get(ctx, bucketkey.View(bucketkey.GroupRoster(c.cfg.Group)))
 	if err != nil {
 		return s, err
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/roster"
@@ -53,7 +54,7 @@ func New(node *fabric.Node, cfg Config) (*Election, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &Election{node: node, host: host, cfg: cfg, key: lease.KeyElection(cfg.Name)}
+	e := &Election{node: node, host: host, cfg: cfg, key: bucketkey.Election(cfg.Name)}
 	e.claim = e.host.Session.Claim(e.key)
 	return e, nil
 }

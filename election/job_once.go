@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
@@ -249,7 +250,7 @@ func (e *Election) liveLeader(ctx context.Context) (string, error) {
 	if err != nil || h.PID == "" || h.PID == s.PID() && e.claim.Phase() != lease.PhaseHeld {
 		return "", err
 	}
-	entry, err := s.Bucket().Get(ctx, lease.KeySession(h.PID))
+	entry, err := s.Bucket().Get(ctx, bucketkey.Session(h.PID))
 	if err != nil {
 		return "", err
 	}

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -95,7 +95,7 @@ func TestSuccessDeletesCheckpoints(t *testing.T) {
 				}
 				return tt.result
 			})
-			stored := natstest.Must(inside.Host(node).Session.Entry(t.Context(), lease.KeyEntry("job", "fabric_steps")))(t)
+			stored := natstest.Must(inside.Host(node).Session.Entry(t.Context(), bucketkey.ElectionValue("job", "fabric_steps")))(t)
 			if got, want := strings.Contains(string(stored), "s3cret"), tt.result != nil; got != want {
 				t.Errorf("after run %d, which returned %v, the bucket has %s", i+1, tt.result, stored)
 			}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -62,7 +63,7 @@ func TestNextTermRepeatsTheReport(t *testing.T) {
 		e := elect(t, node, election.Config{Name: "job"})
 		natstest.Must(e.Once(t.Context(), time.Hour, sleepingJob(0, new(int))))(t)
 		campaign(t, e)
-		entry, err := inside.Host(node).Session.Bucket().Get(t.Context(), lease.KeyElection("job"))
+		entry, err := inside.Host(node).Session.Bucket().Get(t.Context(), bucketkey.Election("job"))
 		if r, _ := lease.ParseClaim(entry); err != nil || r.LastJob == nil || r.LastJob.Result != "ok" {
 			t.Errorf("the claim is %s, %v, want the result of the last job", entry.Value, err)
 		}

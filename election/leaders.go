@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
@@ -58,13 +59,13 @@ type Listed struct {
 // List returns the elections of node's fabric and their leaders, sorted by name. It reads them one by one,
 // so the result is not an atomic snapshot.
 func List(ctx context.Context, node *fabric.Node) ([]Listed, error) {
-	claims, err := inside.Host(node).Session.Claims(ctx, lease.Elections)
+	claims, err := inside.Host(node).Session.Claims(ctx, bucketkey.AllElections)
 	if err != nil {
 		return nil, fmt.Errorf("list the elections: %w", err)
 	}
 	all := make([]Listed, len(claims))
 	for i, c := range claims {
-		all[i] = Listed{strings.TrimPrefix(c.Key, lease.KeyElection("")), leaderOf(c.Holder), c.Term, c.Foreign}
+		all[i] = Listed{strings.TrimPrefix(c.Key, bucketkey.Election("")), leaderOf(c.Holder), c.Term, c.Foreign}
 	}
 	slices.SortFunc(all, func(a, b Listed) int { return strings.Compare(a.Name, b.Name) })
 	return all, nil

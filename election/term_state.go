@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/token"
@@ -34,7 +35,7 @@ func (t *Term) Put(ctx context.Context, key string, value []byte) error {
 	if len(value) > MaxState {
 		return fmt.Errorf("election %s: put %s: %w: %d bytes, at most %d", t.e.cfg.Name, key, ErrTooLarge, len(value), MaxState)
 	}
-	return t.stateError("put", key, t.grant.Put(ctx, lease.KeyEntry(t.e.cfg.Name, key), value))
+	return t.stateError("put", key, t.grant.Put(ctx, bucketkey.ElectionValue(t.e.cfg.Name, key), value))
 }
 
 // Get returns the value of the last Put under key by this or an earlier leader, or nil if there was none.
@@ -45,7 +46,7 @@ func (t *Term) Get(ctx context.Context, key string) ([]byte, error) {
 	if err := token.Check("key", key); err != nil {
 		return nil, err
 	}
-	value, err := t.grant.Get(ctx, lease.KeyEntry(t.e.cfg.Name, key))
+	value, err := t.grant.Get(ctx, bucketkey.ElectionValue(t.e.cfg.Name, key))
 	return value, t.stateError("get", key, err)
 }
 

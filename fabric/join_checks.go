@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
@@ -62,8 +63,8 @@ func (n *Node) readJoinClaims(ctx context.Context) (claims joinClaims) {
 		return nil
 	}
 	var wg sync.WaitGroup
-	wg.Go(func() { claims.coordinator = read(lease.KeyRoster(lease.RosterMembers)) })
-	claims.pid = read(lease.KeyPID(string(n.cfg.PID)))
+	wg.Go(func() { claims.coordinator = read(bucketkey.RosterClaim(bucketkey.MembersRoster)) })
+	claims.pid = read(bucketkey.PIDClaim(string(n.cfg.PID)))
 	wg.Wait()
 	return claims
 }

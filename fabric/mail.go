@@ -6,9 +6,9 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/conn"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/mail"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -58,7 +58,7 @@ func (tp *transport) openMail() {
 		box := cfg.mailbox.withDefaults()
 		tp.mailbox = mail.NewReceiver(tp.mail, mail.Options{
 			Box: boxOf(tp.subj, box, cfg.lease), Attempts: box.Attempts, Backoff: box.Backoff, Deliver: tp.inbound.deliverMail,
-			Bucket: cfg.bucket, UncountedKey: lease.KeyUncounted(string(cfg.pid)),
+			Bucket: cfg.bucket, UncountedKey: bucketkey.UncountedMail(string(cfg.pid)),
 		})
 	}
 }

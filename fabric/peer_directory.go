@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/conn"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
@@ -120,7 +121,7 @@ func (n nodeDirectory) receivers() (map[PID]uint64, <-chan struct{}) {
 }
 
 func (n nodeDirectory) isUnclaimed(ctx context.Context, pid PID) bool {
-	e, err := n.bucket.Get(ctx, lease.KeyPID(string(pid)))
+	e, err := n.bucket.Get(ctx, bucketkey.PIDClaim(string(pid)))
 	if errors.Is(err, kv.ErrNoBucket) || err == nil && e.Value == nil {
 		return true
 	}

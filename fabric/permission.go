@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/roster"
 	"github.com/natsfabric/natsfabric/internal/token"
 	"github.com/natsfabric/natsfabric/internal/wire"
@@ -292,21 +292,21 @@ func (s Scope) controlSubjects(c Config, of wire.Subjects) (p Subjects) {
 	p.Publish = append(p.Publish, s.Subjects...)
 	if s.Role >= RoleMember {
 		p.Publish = append(p.Publish, of.Dead("*"))
-		write(lease.KeyPID(pid), lease.KeySession(pid), lease.KeyLater(pid), kv.KeyPages(of.Me))
-		write(subjectsFor(s.Groups, func(g string) string { return lease.KeyGroupMember(g, pid) })...)
-		write(subjectsFor(s.Groups, func(g string) string { return lease.KeyFence(g, "*") })...)
-		write(subjectsFor(s.Groups, func(g string) string { return lease.KeyValue(g, "*") })...)
+		write(bucketkey.PIDClaim(pid), bucketkey.Session(pid), bucketkey.Reserved(pid), bucketkey.Pages(of.Me))
+		write(subjectsFor(s.Groups, func(g string) string { return bucketkey.GroupMember(g, pid) })...)
+		write(subjectsFor(s.Groups, func(g string) string { return bucketkey.Fence(g, "*") })...)
+		write(subjectsFor(s.Groups, func(g string) string { return bucketkey.GroupValue(g, "*") })...)
 		p.Publish = append(p.Publish, mail.Take...)
 	}
 	if s.Role >= RoleCandidate {
-		write(kv.KeyOpen, lease.KeyPID("*"), lease.KeyLater(lease.Everybody), kv.KeyPages("*"))
-		rosters := append([]string{lease.RosterMembers}, subjectsFor(s.Groups, lease.RosterGroup)...)
-		write(subjectsFor(s.Elections, lease.KeyElection)...)
-		write(subjectsFor(s.slotElections(), lease.KeyElection)...)
-		write(subjectsFor(s.Elections, func(e string) string { return lease.KeyEntry(e, "*") })...)
-		write(subjectsFor(rosters, lease.KeyRoster)...)
-		write(subjectsFor(rosters, lease.KeyView)...)
-		write(subjectsFor(s.Groups, func(g string) string { return lease.KeyGroupMember(g, "*") })...)
+		write(bucketkey.Open, bucketkey.PIDClaim("*"), bucketkey.Reserved(bucketkey.Everybody), bucketkey.Pages("*"))
+		rosters := append([]string{bucketkey.MembersRoster}, subjectsFor(s.Groups, bucketkey.GroupRoster)...)
+		write(subjectsFor(s.Elections, bucketkey.Election)...)
+		write(subjectsFor(s.slotElections(), bucketkey.Election)...)
+		write(subjectsFor(s.Elections, func(e string) string { return bucketkey.ElectionValue(e, "*") })...)
+		write(subjectsFor(rosters, bucketkey.RosterClaim)...)
+		write(subjectsFor(rosters, bucketkey.View)...)
+		write(subjectsFor(s.Groups, func(g string) string { return bucketkey.GroupMember(g, "*") })...)
 	}
 	if s.Role >= RoleAdmin {
 		p.Publish = slices.Concat(p.Publish, needs.Create, needs.Repair, needs.Record, mail.Create, mail.Repair, mail.DeadLetters)

@@ -10,7 +10,6 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/lockrecord"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
@@ -45,11 +44,11 @@ func (m *manager) sweepLoop(ctx context.Context) {
 // sweep checks all locks that this node does not use, and removes the pages that crashed writers have left, unless
 // another node has started to do so within the interval. It writes nothing if there are no such locks and no pages.
 func (m *manager) sweep(ctx context.Context) error {
-	marker, err := m.bucket.Get(ctx, lease.KeyLockSweep)
+	marker, err := m.bucket.Get(ctx, bucketkey.LockSweep)
 	if err != nil || marker.Value != nil {
 		return err
 	}
-	keys, err := m.bucket.Keys(ctx, lease.Locks)
+	keys, err := m.bucket.Keys(ctx, bucketkey.AllLocks)
 	m.mu.Lock()
 	keys = slices.DeleteFunc(keys, func(key string) bool { return m.workers[key] != nil || !lockrecord.IsKey(key) })
 	m.mu.Unlock()

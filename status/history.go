@@ -8,10 +8,10 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
@@ -104,7 +104,7 @@ func (r *reader) historyError(err error) error {
 }
 
 // stateKeys match the records from which a past state is rebuilt.
-var stateKeys = []string{kv.KeyOpen, lease.KeyView(">"), lease.Elections}
+var stateKeys = []string{bucketkey.Open, bucketkey.AllViews, bucketkey.AllElections}
 
 // maxPendingEvents is how many events are held back, so that later records can still correct or precede
 // them.
@@ -123,11 +123,11 @@ func (r *reader) loadStateAt(ctx context.Context, moment time.Time) (*historyBui
 	// No view records the departure of the last members, so read their PID claims too.
 	keys, working := map[string]bool{}, map[uint64]bool{}
 	for _, m := range b.members.Members {
-		keys[lease.KeyPID(m.PID)] = true
+		keys[bucketkey.PIDClaim(m.PID)] = true
 	}
 	for _, t := range b.terms {
 		if t.ended.IsZero() && token.CheckPID(t.claim.PID) == nil {
-			keys[lease.KeyPID(t.claim.PID)], working[t.claim.Inc] = true, t.claim.Job != nil
+			keys[bucketkey.PIDClaim(t.claim.PID)], working[t.claim.Inc] = true, t.claim.Job != nil
 		}
 	}
 	for some := range slices.Chunk(slices.Collect(maps.Keys(keys)), 1000) {
@@ -216,11 +216,11 @@ func (r *reader) applyDelayedRecords(ctx context.Context, b *historyBuilder, mom
 			}
 			more = true
 			b.apply(p)
-			isElection := strings.HasPrefix(p.Key, lease.KeyElection(""))
+			isElection := bucketkey.IsElection(p.Key)
 			if claim, err := lease.ParseClaim(p.Entry); isElection && err == nil && claim.Held() && claim.Job != nil {
 				b.guests[claim.Inc] = true
 			}
-			if isElection || p.Key == kv.KeyOpen || strings.HasPrefix(p.Key, lease.KeyView("")) {
+			if isElection || p.Key == bucketkey.Open || bucketkey.IsView(p.Key) {
 				state = append(slices.DeleteFunc(state, func(old kv.Past) bool { return old.Key == p.Key }), p)
 			}
 		}
@@ -234,7 +234,7 @@ func (r *reader) applyLaterRecords(ctx context.Context, b *historyBuilder, momen
 	var all []kv.Past
 	var horizon time.Time
 	more := false // there are records beyond the horizon
-	for _, pattern := range []string{lease.Lapses, "c.>"} {
+	for _, pattern := range []string{bucketkey.AllLapses, bucketkey.AllClaims} {
 		for seq, first := uint64(0), true; ; {
 			some, err := r.bucket.AfterOf(ctx, pattern, seq, moment)
 			if err != nil {
@@ -293,9 +293,9 @@ func At(ctx context.Context, moment time.Time, cfg Config) (*Fabric, error) {
 	s := snapshot{now: moment, past: true, verifyLeases: true, history: b}
 	for _, p := range past {
 		switch {
-		case p.Key == kv.KeyOpen:
+		case p.Key == bucketkey.Open:
 			s.open = p.Entry
-		case strings.HasPrefix(p.Key, lease.KeyView("")):
+		case bucketkey.IsView(p.Key):
 			s.views = append(s.views, p.Entry)
 		default:
 			s.elections = append(s.elections, p.Entry)
@@ -320,14 +320,14 @@ func (r *reader) loadDepartedClaims(ctx context.Context, s *snapshot) error {
 	var keys []string
 	for _, d := range s.members.Gone {
 		if token.CheckPID(d.PID) == nil {
-			keys = append(keys, lease.KeyPID(d.PID))
+			keys = append(keys, bucketkey.PIDClaim(d.PID))
 		}
 	}
 	slices.Sort(keys)
 	claims, err := r.bucket.Last(ctx, s.now, slices.Compact(keys)...)
 	s.claims = map[string]kv.Entry{}
 	for _, p := range claims {
-		s.claims[lease.PIDOf(p.Key)] = p.Entry
+		s.claims[bucketkey.PIDOf(p.Key)] = p.Entry
 	}
 	if errors.Is(err, kv.ErrNotRecorded) {
 		return nil

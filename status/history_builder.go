@@ -70,19 +70,19 @@ func (b *historyBuilder) apply(p kv.Past) {
 		b.lastDelayed = p.Stored
 	}
 	group, isGroup := strings.CutPrefix(p.Key, groupViewPrefix)
-	election, isElection := strings.CutPrefix(p.Key, lease.KeyElection(""))
+	election, isElection := bucketkey.ElectionOf(p.Key)
 	var events []Event
 	switch {
 	case p.Value == nil:
-	case p.Key == kv.KeyOpen:
+	case p.Key == bucketkey.Open:
 		events = b.applyOpenRecord(p)
-	case p.Key == lease.KeyView(lease.RosterMembers):
+	case p.Key == bucketkey.View(bucketkey.MembersRoster):
 		b.applyMemberView(p)
 	case isGroup:
 		events = b.applyGroupView(group, p)
 	case isElection:
 		b.applyClaim(election, p)
-	case strings.HasPrefix(p.Key, strings.TrimSuffix(lease.PIDs, "*")):
+	case bucketkey.IsPIDClaim(p.Key):
 		b.applyPIDRecord(p)
 	case p.Key == bucketkey.Action:
 		events = actionEvents(p)

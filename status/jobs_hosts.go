@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
@@ -77,14 +78,14 @@ func (r *reader) allStoreFollowers(ctx context.Context, s *snapshot) (bool, erro
 	}) {
 		return false, nil
 	}
-	sessions, err := r.bucket.Keys(ctx, lease.Sessions)
+	sessions, err := r.bucket.Keys(ctx, bucketkey.AllSessions)
 	if err != nil {
 		return false, err
 	}
 	var keys []string
 	for _, key := range sessions {
-		if _, member := s.members.Find(lease.PIDOf(key)); !member {
-			keys = append(keys, lease.KeyPID(lease.PIDOf(key)), key)
+		if _, member := s.members.Find(bucketkey.PIDOf(key)); !member {
+			keys = append(keys, bucketkey.PIDClaim(bucketkey.PIDOf(key)), key)
 		}
 	}
 	entries, err := r.bucket.GetAll(ctx, keys)

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
@@ -90,7 +91,7 @@ func (r *reader) readRosters(ctx context.Context, s *snapshot) error {
 		errs [2]error
 		wg   sync.WaitGroup
 	)
-	wg.Go(func() { s.views, errs[0] = r.bucket.List(ctx, lease.KeyView(">")) })
+	wg.Go(func() { s.views, errs[0] = r.bucket.List(ctx, bucketkey.AllViews) })
 	wg.Go(func() { s.elections, errs[1] = r.readElections(ctx) })
 	wg.Wait()
 	return cmp.Or(errs[:]...)
@@ -99,7 +100,7 @@ func (r *reader) readRosters(ctx context.Context, s *snapshot) error {
 // readElections reads the claims of all elections. There may be thousands, and each takes one request. So
 // it keeps more requests in flight than List does, which lets many of them share a write to the socket.
 func (r *reader) readElections(ctx context.Context) ([]kv.Entry, error) {
-	keys, err := r.bucket.Keys(ctx, lease.Elections)
+	keys, err := r.bucket.Keys(ctx, bucketkey.AllElections)
 	if err != nil {
 		return nil, err
 	}
@@ -120,8 +121,10 @@ func (r *reader) readRecords(ctx context.Context, s *snapshot, rosters func(cont
 		wg   sync.WaitGroup // these take one round trip together; readLiveness takes another
 	)
 	wg.Go(func() { errs[0] = r.readClock(ctx, s) })
-	wg.Go(func() { s.open, errs[1] = r.bucket.Get(ctx, kv.KeyOpen) })
-	wg.Go(func() { s.coordinatorClaim, errs[2] = r.bucket.Get(ctx, lease.KeyRoster(lease.RosterMembers)) })
+	wg.Go(func() { s.open, errs[1] = r.bucket.Get(ctx, bucketkey.Open) })
+	wg.Go(func() {
+		s.coordinatorClaim, errs[2] = r.bucket.Get(ctx, bucketkey.RosterClaim(bucketkey.MembersRoster))
+	})
 	wg.Go(func() { errs[3] = rosters(ctx, s) })
 	wg.Go(func() { s.reports, errs[4] = readReports(ctx, r.bucket) })
 	wg.Wait()
@@ -177,7 +180,7 @@ func (r *reader) readLiveness(ctx context.Context, s *snapshot) (err error) {
 	}
 	fresh := false
 	if claim, err := lease.ParseClaim(s.coordinatorClaim); err == nil && claim.Held() {
-		if err := take(r.bucket.GetAll(ctx, []string{lease.KeyPID(claim.PID), lease.KeySession(claim.PID)})); err != nil {
+		if err := take(r.bucket.GetAll(ctx, []string{bucketkey.PIDClaim(claim.PID), bucketkey.Session(claim.PID)})); err != nil {
 			return err
 		}
 		session, alive := lease.Alive(s.claims[claim.PID], s.sessions[claim.PID], s.now)
@@ -192,10 +195,10 @@ func (r *reader) readLiveness(ctx context.Context, s *snapshot) (err error) {
 	keys := s.groupCoordinatorKeys()
 	if (!s.coordinatorAlive || fresh) && len(s.members.Members) > 0 { // the list may be stale, so check every member's lease
 		s.verifyLeases = true
-		if err := take(r.bucket.List(ctx, lease.PIDs)); err != nil {
+		if err := take(r.bucket.List(ctx, bucketkey.AllPIDClaims)); err != nil {
 			return err
 		}
-		if err := take(r.bucket.List(ctx, lease.Sessions)); err != nil {
+		if err := take(r.bucket.List(ctx, bucketkey.AllSessions)); err != nil {
 			return err
 		}
 	} else {
@@ -215,7 +218,7 @@ func (r *reader) readGroupMembership(ctx context.Context, s *snapshot) error {
 		if s.coordinated(v) {
 			continue
 		}
-		entries, err := r.bucket.List(ctx, lease.KeyGroupMember(strings.TrimPrefix(v.Key, groupViewPrefix), "*"))
+		entries, err := r.bucket.List(ctx, bucketkey.GroupMember(strings.TrimPrefix(v.Key, groupViewPrefix), "*"))
 		if err != nil {
 			return err
 		}

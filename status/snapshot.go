@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
@@ -58,14 +59,14 @@ type electionRecord struct {
 }
 
 // groupViewPrefix is the prefix of the keys of balance groups' views.
-var groupViewPrefix = lease.KeyView(lease.RosterGroup(""))
+var groupViewPrefix = bucketkey.View(bucketkey.GroupRoster(""))
 
 // parse decodes the view of the members, the views of the groups, and the elections.
 func (s *snapshot) parse() (err error) {
 	s.members, s.aliveByInc, s.groupViewStored = &roster.View{}, map[uint64]bool{}, map[string]time.Time{}
 	for _, e := range s.views {
 		switch {
-		case e.Key == lease.KeyView(lease.RosterMembers):
+		case e.Key == bucketkey.View(bucketkey.MembersRoster):
 			s.members, err = roster.ParseView(e)
 			s.viewStored = e.Stored.UTC()
 		case strings.HasPrefix(e.Key, groupViewPrefix):
@@ -79,7 +80,7 @@ func (s *snapshot) parse() (err error) {
 		if claim.Deleted && foreign == nil {
 			continue
 		}
-		s.electionRecords = append(s.electionRecords, electionRecord{strings.TrimPrefix(e.Key, lease.KeyElection("")), &s.elections[i], claim, foreign != nil})
+		s.electionRecords = append(s.electionRecords, electionRecord{strings.TrimPrefix(e.Key, bucketkey.Election("")), &s.elections[i], claim, foreign != nil})
 	}
 	slices.SortFunc(s.electionRecords, func(a, b electionRecord) int { return strings.Compare(a.name, b.name) })
 	return err
@@ -104,7 +105,7 @@ func (s *snapshot) groupCoordinatorKeys() (keys []string) {
 
 // groupCoordinatorKey returns the key of the claim of a group's coordinator.
 func groupCoordinatorKey(group *roster.View) string {
-	return lease.KeyRoster(strings.TrimPrefix(group.Key, lease.KeyView("")))
+	return bucketkey.RosterClaim(strings.TrimPrefix(group.Key, bucketkey.View("")))
 }
 
 // coordinated reports whether a group's view can be trusted, apart from members that are no longer alive.
@@ -115,7 +116,7 @@ func (s *snapshot) coordinated(group *roster.View) bool {
 // isGroupMember reports whether a member of a group's view is alive and has not left the group.
 func (s *snapshot) isGroupMember(group *roster.View, m *roster.Member) bool {
 	name := strings.TrimPrefix(group.Key, groupViewPrefix)
-	return s.alive(m.PID, m.Inc) && (s.coordinated(group) || s.inGroup[lease.KeyGroupMember(name, m.PID)])
+	return s.alive(m.PID, m.Inc) && (s.coordinated(group) || s.inGroup[bucketkey.GroupMember(name, m.PID)])
 }
 
 // unlistedKeys returns the claim and session keys of processes that matter although they are not listed as
@@ -141,9 +142,9 @@ func (s *snapshot) unlistedKeys() (keys []string) {
 		}
 	}
 	for pid, needsSession := range pids {
-		keys = append(keys, lease.KeyPID(pid))
+		keys = append(keys, bucketkey.PIDClaim(pid))
 		if needsSession {
-			keys = append(keys, lease.KeySession(pid))
+			keys = append(keys, bucketkey.Session(pid))
 		}
 	}
 	return keys
@@ -242,7 +243,7 @@ func (s *snapshot) addElections(f *Fabric) {
 	for _, v := range s.electionRecords {
 		h := v.claim.Holder(v.entry.Rev)
 		one := Election{Name: v.name, Term: v.claim.Term, Successor: fabric.PID(h.To), Seat: isSeat(v.name)}
-		one.Job = v.claim.Job != nil || len(jobs) > 0 && jobs[lease.KeyEntry(v.name, electionrecord.JobValue)]
+		one.Job = v.claim.Job != nil || len(jobs) > 0 && jobs[bucketkey.ElectionValue(v.name, electionrecord.JobValue)]
 		ended, over := s.history.termEnd(v.name, v.claim.Term, s.now)
 		switch {
 		case v.foreign:

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/conn"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
@@ -98,7 +99,7 @@ func (r *reader) guestsToAsk(ctx context.Context, f *Fabric) (pids []fabric.PID)
 	if f.Coordinator.Current || !slices.ContainsFunc(f.Jobs, func(j Job) bool { return j.NoHost || j.resumable && j.Result != Running }) {
 		return nil
 	}
-	claims, _ := r.bucket.List(ctx, lease.PIDs) // on an error, only the members are asked
+	claims, _ := r.bucket.List(ctx, bucketkey.AllPIDClaims) // on an error, only the members are asked
 	slices.SortFunc(claims, func(a, b kv.Entry) int { return cmp.Compare(b.Rev, a.Rev) })
 	for _, e := range claims {
 		claim, err := lease.ParsePID(e)
@@ -175,7 +176,7 @@ func (r *reader) requestVitals(ctx context.Context, pids, direct []fabric.PID, l
 func (r *reader) longestRoundTrip(ctx context.Context, pids []fabric.PID) (trip time.Duration) {
 	var keys []string
 	for _, pid := range pids {
-		keys = append(keys, lease.KeySession(string(pid)))
+		keys = append(keys, bucketkey.Session(string(pid)))
 	}
 	entries, _ := r.bucket.GetAll(ctx, keys) // on an error, the timeout is simply not extended
 	for _, e := range entries {

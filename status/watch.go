@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -73,12 +73,12 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 	defer w.vitals.wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	views, err := w.bucket.Watch(ctx, lease.KeyView(">"))
+	views, err := w.bucket.Watch(ctx, bucketkey.AllViews)
 	if err != nil {
 		return err
 	}
 	defer views.Close()
-	elections, err := w.bucket.Watch(ctx, lease.Elections)
+	elections, err := w.bucket.Watch(ctx, bucketkey.AllElections)
 	if err != nil {
 		return err
 	}

@@ -23,10 +23,10 @@ import (
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
 )
@@ -334,7 +334,7 @@ func TestScriptGoesOn(t *testing.T) {
 		cmd := c.command(fabricNode(t), "", "lead", "-i", "host", "nightly", "--once", "12h", "--", "sh", "-c", script, fmt.Sprint("build-", step/3))
 		p := spawn(t, "lead", cmd, func([]byte) {})
 		for ctx := natstest.Within(t, waitTimeout); !p.hasExited(); time.Sleep(20 * time.Millisecond) {
-			stored := natstest.Must(reader.Entry(ctx, lease.KeyEntry("nightly", "fabric_steps")))(t)
+			stored := natstest.Must(reader.Entry(ctx, bucketkey.ElectionValue("nightly", "fabric_steps")))(t)
 			if bytes.Contains(stored, []byte(base64.StdEncoding.EncodeToString(fmt.Append(nil, step)))) {
 				p.kill()
 			}

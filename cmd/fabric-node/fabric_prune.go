@@ -17,6 +17,7 @@ import (
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
@@ -113,7 +114,7 @@ func pruneUnused(ctx context.Context, a *cli.App, olderThan time.Duration, dryRu
 	defer func() { err = errors.Join(err, a.Leave(ctx, node, a.Opts.Timeout)) }()
 	defer a.IfSlow("looking for unused elections and groups")()
 	session := inside.Host(node).Session
-	pruned.Elections, err = session.ForgetExcept(ctx, lease.Elections, olderThan, dryRun, func(ctx context.Context, name string, claim lease.ClaimRecord) (bool, error) {
+	pruned.Elections, err = session.ForgetExcept(ctx, bucketkey.AllElections, olderThan, dryRun, func(ctx context.Context, name string, claim lease.ClaimRecord) (bool, error) {
 		if claim.Deleted {
 			return true, nil
 		}
@@ -131,7 +132,7 @@ func pruneGroups(ctx context.Context, node *fabric.Node, olderThan time.Duration
 	// term, and is kept for that reason.
 	consumers := sync.OnceValues(func() ([]consume.GroupInfo, error) { return consume.ListGroups(ctx, node) })
 	var mu sync.Mutex // guards keptConsumers
-	deleted, err = inside.Host(node).Session.ForgetExcept(ctx, lease.Groups, olderThan, dryRun, func(_ context.Context, name string, claim lease.ClaimRecord) (bool, error) {
+	deleted, err = inside.Host(node).Session.ForgetExcept(ctx, bucketkey.AllGroupClaims, olderThan, dryRun, func(_ context.Context, name string, claim lease.ClaimRecord) (bool, error) {
 		if claim.Deleted {
 			return true, nil
 		}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -49,7 +50,7 @@ func (n *troubleFabric) followSchedule(pid, zone string) *proc {
 
 // backdateRun makes the current run of a job look as if it had started age ago, after a run that took usual.
 func (n *troubleFabric) backdateRun(name string, age, usual time.Duration) {
-	key, js := lease.KeyEntry(name, electionrecord.JobValue), n.jetStream()
+	key, js := bucketkey.ElectionValue(name, electionrecord.JobValue), n.jetStream()
 	stored := must(must(js.KeyValue(n.t.Context(), "fab_shop_production")).Get(n.t.Context(), key))
 	var record lease.EntryRecord
 	var job election.Job

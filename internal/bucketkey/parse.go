@@ -1,6 +1,7 @@
 package bucketkey
 
 import (
+	"strconv"
 	"strings"
 
 	"github.com/natsfabric/natsfabric/internal/token"
@@ -81,12 +82,14 @@ func SplitGroupValue(key string) (group, name string, ok bool) {
 // LockHashOf returns the hash in the key of a lock.
 func LockHashOf(key string) (hash string, ok bool) { return strings.CutPrefix(key, prefixLock) }
 
-// PageSetOf returns the set that the page with this key belongs to. ok is false for a [Trial] key.
-func PageSetOf(key string) (set PageSet, ok bool) {
+// SplitPage returns the set and the number of the page with this key. ok is false for a [Trial] key. A number
+// that cannot be parsed is 0.
+func SplitPage(key string) (set PageSet, page int, ok bool) {
 	rest, ok := strings.CutPrefix(key, prefixPage)
 	parts := strings.SplitN(rest, ".", 4) // the writer, the ID, the page's number and the head
 	if !ok || len(parts) < 4 {
-		return PageSet{}, false
+		return PageSet{}, 0, false
 	}
-	return PageSet{Writer: parts[0], ID: parts[1], Head: parts[3]}, true
+	page, _ = strconv.Atoi(parts[2])
+	return PageSet{Writer: parts[0], ID: parts[1], Head: parts[3]}, page, true
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -18,7 +19,7 @@ func TestAmendedOpenRecord(t *testing.T) {
 	r := newOpenRecord(created, 15*time.Second, 4)
 	r.Opened, r.OpenedAt, r.OpenedLeaseMS = 7, created.Add(6*time.Second), 5000
 	stored := g.JSON("amended", natstest.Must(json.Marshal(r))(t))
-	if at, reopened := Reopened(Entry{Key: KeyOpen, Value: stored, Stored: created.Add(time.Hour)}); !reopened || !at.Equal(r.OpenedAt) {
+	if at, reopened := Reopened(Entry{Key: bucketkey.Open, Value: stored, Stored: created.Add(time.Hour)}); !reopened || !at.Equal(r.OpenedAt) {
 		t.Errorf("Reopened(%s) = %v, %t, want %v, true", stored, at, reopened, r.OpenedAt)
 	}
 }
@@ -37,7 +38,7 @@ func TestLevelBucket(t *testing.T) {
 		t.Errorf("a bucket with the settings of level 1 is refused: %v", err)
 	}
 
-	r, ok := parseOpen(Entry{Key: KeyOpen, Value: g.Sample("open", nil)})
+	r, ok := parseOpen(Entry{Key: bucketkey.Open, Value: g.Sample("open", nil)})
 	if !ok || !r.Created.Equal(created) || r.lease() != 5*time.Second || r.level() != 1 {
 		t.Errorf("the record of level 1 is read as %+v, %v", r, ok)
 	}

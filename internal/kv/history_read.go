@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 )
 
 // ErrNoRecorder means that the bucket has no history stream.
@@ -119,7 +121,7 @@ func (b *Bucket) AfterOf(ctx context.Context, pattern string, seq uint64, since 
 			return nil, err
 		}
 		req.Seq, req.Start = all[len(all)-1].Seq+1, nil
-		all = slices.DeleteFunc(all, func(p Past) bool { return isPage(p.Key) })
+		all = slices.DeleteFunc(all, func(p Past) bool { return bucketkey.IsPage(p.Key) })
 		if len(all) > 0 {
 			return all, b.joinPast(ctx, all)
 		}
@@ -151,7 +153,7 @@ func (b *Bucket) joinPast(ctx context.Context, all []Past) error {
 		found, _, err := b.readRecorder(ctx, struct {
 			Last []string `json:"multi_last"`
 			UpTo uint64   `json:"up_to_seq"`
-		}{[]string{"$KV." + b.cfg.Name + "." + prefixPages + s.writer + "." + s.id + ".*." + s.key}, p.Seq})
+		}{[]string{"$KV." + b.cfg.Name + "." + s.keys().All()}, p.Seq})
 		if err != nil && !errors.Is(err, ErrNotRecorded) {
 			return err
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
@@ -79,7 +80,7 @@ func (b *Bucket) keys(ctx context.Context, pattern string) (l listing, err error
 	if err != nil {
 		return listing{}, fmt.Errorf("list %s: %w", pattern, err)
 	}
-	if !isPage(pattern) {
+	if !bucketkey.IsPage(pattern) {
 		l.keys = slices.DeleteFunc(l.keys, isPage)
 	}
 	return l, nil

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/level"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
@@ -41,7 +42,7 @@ func (b *Bucket) probe(ctx context.Context) error {
 		readErr error
 		wg      sync.WaitGroup // one round trip, not two
 	)
-	wg.Go(func() { e, readErr = b.Get(ctx, KeyOpen) })
+	wg.Go(func() { e, readErr = b.Get(ctx, bucketkey.Open) })
 	err := b.checkServer(ctx)
 	wg.Wait()
 	if err != nil {
@@ -119,7 +120,7 @@ func (b *Bucket) open(ctx context.Context) error {
 	var record Entry      // stays empty if the read fails, and awaitOpen then reads again
 	var wg sync.WaitGroup // the two reads take one round trip together
 	connects := b.reconnects()
-	wg.Go(func() { record, _ = b.Get(ctx, KeyOpen) })
+	wg.Go(func() { record, _ = b.Get(ctx, bucketkey.Open) })
 	info, err := b.info(ctx)
 	wg.Wait()
 	if err != nil { // if the bucket exists, checkSettings is enough
@@ -238,11 +239,11 @@ func (b *Bucket) awaitOpen(ctx context.Context, created time.Time, made, rolled 
 	first := b.reconnects()
 	for n := 0; ; n++ {
 		connects := b.reconnects()
-		e, err := b.Get(ctx, KeyOpen)
+		e, err := b.Get(ctx, bucketkey.Open)
 		switch r, ours := parseOpen(e); {
 		case err != nil:
 		case e.Value != nil && !ours:
-			return &ForeignError{Key: KeyOpen}
+			return &ForeignError{Key: bucketkey.Open}
 		case r.level() > b.buildLevel():
 			return &LevelError{Fabric: r.level(), Build: b.buildLevel()}
 		case !ours || !r.Created.Equal(created):
@@ -260,7 +261,7 @@ func (b *Bucket) awaitOpen(ctx context.Context, created time.Time, made, rolled 
 	}
 }
 
-// stepWhileClosed makes attempt n at opening a closed bucket, whose record [KeyOpen] is r with the revision
+// stepWhileClosed makes attempt n at opening a closed bucket, whose record [bucketkey.Open] is r with the revision
 // rev.
 func (b *Bucket) stepWhileClosed(ctx context.Context, c *reopenWait, n int, rev uint64, r openRecord) error {
 	if c.probeAt >= 0 && n >= c.probeAt {
@@ -313,7 +314,7 @@ func (b *Bucket) writeOpen(ctx context.Context, rev uint64, created time.Time) e
 	if err != nil {
 		return err
 	}
-	_, err = b.Put(ctx, Write{Key: KeyOpen, Value: value, GuardRev: rev})
+	_, err = b.Put(ctx, Write{Key: bucketkey.Open, Value: value, GuardRev: rev})
 	if errors.Is(err, ErrRefused) {
 		return nil // another process wrote first; the caller reads its record next
 	}

@@ -5,11 +5,9 @@ import (
 	"encoding/json"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/level"
 )
-
-// KeyOpen is the record that opens a bucket.
-const KeyOpen = "b"
 
 // An openRecord opens the bucket that was created at Created, and no other, because a late write must not
 // open the next bucket. If Created is zero, the record closes the bucket. In both cases it states the
@@ -34,7 +32,7 @@ type openRecord struct {
 
 // parseOpen parses the record in e. ok is false if the record is absent or not the fabric's.
 func parseOpen(e Entry) (r openRecord, ok bool) {
-	if json.Unmarshal(e.Value, &r) != nil || r.Key != KeyOpen {
+	if json.Unmarshal(e.Value, &r) != nil || r.Key != bucketkey.Open {
 		return openRecord{}, false
 	}
 	ms := r.lease().Milliseconds()
@@ -43,7 +41,7 @@ func parseOpen(e Entry) (r openRecord, ok bool) {
 
 // newOpenRecord returns the record for the bucket that was created at created.
 func newOpenRecord(created time.Time, lease time.Duration, lvl int) openRecord {
-	r := openRecord{Key: KeyOpen, Created: created}
+	r := openRecord{Key: bucketkey.Open, Created: created}
 	r.set(lease, lvl)
 	return r
 }
@@ -79,7 +77,7 @@ func (r openRecord) firstOpening(e Entry) (at time.Time, lease time.Duration) {
 }
 
 // Reopened reports whether the bucket may have replaced one that was lost or rolled back, and when it was opened, on
-// the server's clock. e is the record of [KeyOpen], as it was read. Such a bucket stays closed for its longest
+// the server's clock. e is the record of [bucketkey.Open], as it was read. Such a bucket stays closed for its longest
 // lease, whereas the first bucket of a fabric is opened at once. A later change of the lease or the level does not
 // change the result.
 func Reopened(e Entry) (at time.Time, yes bool) {
@@ -88,7 +86,7 @@ func Reopened(e Entry) (at time.Time, yes bool) {
 	return at, at.Sub(r.Created) >= lease
 }
 
-// CreatedOf returns a text that identifies the bucket that e, the record of [KeyOpen], opens. A recreated
+// CreatedOf returns a text that identifies the bucket that e, the record of [bucketkey.Open], opens. A recreated
 // bucket has another text. The text is empty if e opens no bucket.
 func CreatedOf(e Entry) string {
 	if r, ok := parseOpen(e); ok && !r.Created.IsZero() {
@@ -97,7 +95,7 @@ func CreatedOf(e Entry) string {
 	return ""
 }
 
-// LevelOf returns the level of the fabric that e, the record of [KeyOpen], states.
+// LevelOf returns the level of the fabric that e, the record of [bucketkey.Open], states.
 func LevelOf(e Entry) int {
 	r, _ := parseOpen(e)
 	return r.level()

@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nuid"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
@@ -39,15 +40,7 @@ const (
 
 	headerPages = "Fab-Pages" // in a head: the writer, the id, the number of the pages, and the value's checksum
 	headerGuard = "Fab-Guard" // in a page: the revision and the key that guard the head
-	prefixPages = "p."
 )
-
-// KeyPages returns a pattern for the keys of the pages that writer stores. writer may be "*".
-func KeyPages(writer string) string { return prefixPages + token.WritePID(writer) + ".>" }
-
-// KeyTrial returns a scratch key with which writer tests whether it may write pages, and whether a guard
-// holds.
-func KeyTrial(writer string) string { return prefixPages + token.WritePID(writer) + ".0" }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -73,7 +66,11 @@ type pageSet struct {
 
 // pageKey returns the key of page i, which counts from 1.
 func (s *pageSet) pageKey(i int) string {
-	return prefixPages + s.writer + "." + s.id + "." + strconv.Itoa(i) + "." + s.key
+	return s.keys().Page(i)
+}
+
+func (s *pageSet) keys() bucketkey.PageSet {
+	return bucketkey.PageSet{Writer: s.writer, ID: s.id, Head: s.key}
 }
 
 func (s *pageSet) header() string {
@@ -126,13 +123,13 @@ func (b *Bucket) mayWritePages(ctx context.Context) bool {
 	if asked == connection {
 		return !denied
 	}
-	b.deleteUnguarded(KeyTrial(b.cfg.PID))
+	b.deleteUnguarded(bucketkey.Trial(b.cfg.PID))
 	ctx, cancel := context.WithTimeout(ctx, minRequestTimeout)
 	defer cancel()
 	if b.nc.FlushWithContext(ctx) != nil {
 		return true // the pages will fail, too
 	}
-	denied = b.cfg.Denied != nil && b.cfg.Denied(b.prefix+KeyTrial(b.cfg.PID)) != nil
+	denied = b.cfg.Denied != nil && b.cfg.Denied(b.prefix+bucketkey.Trial(b.cfg.PID)) != nil
 	b.setPagesDenied(connection, denied)
 	return !denied
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 )
 
 // Pages are removed only when it is certain that no record needs them, now or later. Either of two facts
@@ -33,9 +35,6 @@ const (
 	maxPageReuse   = 10 * time.Minute
 	orphanPagesTTL = time.Hour
 )
-
-// isPage reports whether key is that of a page, or a pattern of such keys.
-func isPage(key string) bool { return strings.HasPrefix(key, prefixPages) }
 
 // cleanUpPages removes the pages that nobody needs after a write of key has ended with rev or err. s has
 // the pages of that write, or is nil.
@@ -141,7 +140,7 @@ func (b *Bucket) deletePagesIfOrphaned(ctx context.Context, s *pageSet) error {
 
 // confirmRevision returns nil if key had the revision rev at some moment during the call.
 func (b *Bucket) confirmRevision(ctx context.Context, key string, rev uint64) error {
-	_, err := b.store(ctx, b.message(Write{Key: KeyTrial(b.cfg.PID), GuardKey: key, GuardRev: rev, Absent: true, TTL: time.Second}, nil))
+	_, err := b.store(ctx, b.message(Write{Key: bucketkey.Trial(b.cfg.PID), GuardKey: key, GuardRev: rev, Absent: true, TTL: time.Second}, nil))
 	return err
 }
 
@@ -150,23 +149,22 @@ func (b *Bucket) Sweep(ctx context.Context) error {
 	if b.cfg.PID == "" {
 		return nil
 	}
-	l, err := b.keys(ctx, KeyPages("*"))
+	l, err := b.keys(ctx, bucketkey.Pages("*"))
 	if err != nil || len(l.keys) == 0 || !b.mayWritePages(ctx) {
 		return err
 	}
 	sets := map[string]*pageSet{}
 	for _, key := range l.keys {
-		part := strings.SplitN(key, ".", 5) // p, writer, id, number, key of the head
-		if len(part) < 5 {
+		set, n, ok := bucketkey.SplitPage(key)
+		if !ok {
 			continue
 		}
-		name := part[1] + "." + part[2] + "." + part[4]
+		name := set.All()
 		s := sets[name]
 		if s == nil {
-			s = &pageSet{writer: part[1], id: part[2], key: part[4]}
+			s = &pageSet{writer: set.Writer, id: set.ID, key: set.Head}
 			sets[name] = s
 		}
-		n, _ := strconv.Atoi(part[3])
 		s.count = max(s.count, min(n, maxPages))
 	}
 	b.noteFirstSeen(sets)

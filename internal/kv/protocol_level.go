@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/level"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
@@ -78,14 +79,14 @@ func (b *Bucket) Lengthen(ctx context.Context, lease time.Duration) error {
 	return b.updateOpenRecord(ctx, func(r *openRecord) { r.set(max(r.lease(), lease), r.level()) })
 }
 
-// updateOpenRecord changes the record [KeyOpen] of an open bucket, and signals the other processes to read
+// updateOpenRecord changes the record [bucketkey.Open] of an open bucket, and signals the other processes to read
 // it. The bucket stays open for all processes that have opened it.
 func (b *Bucket) updateOpenRecord(ctx context.Context, change func(*openRecord)) error {
 	for n := 0; ; n++ {
 		info, err := b.info(ctx)
 		var e Entry
 		if err == nil {
-			e, err = b.Get(ctx, KeyOpen)
+			e, err = b.Get(ctx, bucketkey.Open)
 		}
 		if errors.Is(err, context.DeadlineExceeded) && pause.Backoff(ctx, n) == nil { // a slow server
 			continue
@@ -96,7 +97,7 @@ func (b *Bucket) updateOpenRecord(ctx context.Context, change func(*openRecord))
 		r, ours := parseOpen(e)
 		switch {
 		case e.Value != nil && !ours:
-			return &ForeignError{Key: KeyOpen}
+			return &ForeignError{Key: bucketkey.Open}
 		case !r.Created.Equal(info.Created):
 			return fmt.Errorf("bucket %s: %w", b.cfg.Name, ErrClosed)
 		}
@@ -112,7 +113,7 @@ func (b *Bucket) updateOpenRecord(ctx context.Context, change func(*openRecord))
 			return err
 		}
 		value = RestOf(e.Value, r).Add(value)
-		if _, err = b.Put(ctx, Write{Key: KeyOpen, Value: value, GuardRev: e.Rev}); err == nil {
+		if _, err = b.Put(ctx, Write{Key: bucketkey.Open, Value: value, GuardRev: e.Rev}); err == nil {
 			b.noteOpenRecord(next)
 			if _, err := b.cfg.Alone(ctx); err != nil {
 				b.logger.Debug("cannot signal the other processes to check the bucket", "err", err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -29,7 +30,9 @@ const (
 // recordedKeys are the keys that the recorder keeps: the record that opens the bucket, claims, views with
 // their pages, evictions, and the periods in which members had no lease. It keeps neither renewals, member
 // records and locks, which change often and explain little, nor users' data.
-var recordedKeys = []string{KeyOpen, "c.>", "v.>", "x.>", "n.*.lapse", prefixPages + "*.*.*.v.>"}
+var recordedKeys = []string{
+	bucketkey.Open, bucketkey.AllClaims, bucketkey.AllViews, bucketkey.AllEvictions, bucketkey.AllLapses, bucketkey.AllViewPages,
+}
 
 // recorderOf returns the name of the recorder of a bucket.
 func recorderOf(bucket string) string { return bucket + "_history" }

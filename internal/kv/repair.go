@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 )
 
 // replicaPollInterval is how often Repair checks whether the replicas are current.
@@ -41,7 +43,7 @@ func (b *Bucket) Repair(ctx context.Context, replicas int, dry bool) ([]*ConfigE
 
 // Admitted returns the longest lease that the bucket allows, or 0 if nobody has opened it.
 func (b *Bucket) Admitted(ctx context.Context) (time.Duration, error) {
-	e, err := b.Get(ctx, KeyOpen)
+	e, err := b.Get(ctx, bucketkey.Open)
 	r, ok := parseOpen(e)
 	if err != nil || !ok {
 		return 0, err

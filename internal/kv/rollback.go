@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -53,7 +54,7 @@ func (b *Bucket) checkRollback(ctx context.Context, key string, rev, before uint
 		b.logger.Warn("the bucket went back in time", "bucket", b.cfg.Name, "rev", rev, "seen", before)
 		return fmt.Errorf("revision %d after %d: %w: %w", rev, before, ErrReplaced, ErrRefused)
 	}
-	if key == KeyOpen {
+	if key == bucketkey.Open {
 		return nil // checkNotClosed would compare this record with itself
 	}
 	return b.checkNotClosed(ctx)
@@ -75,7 +76,7 @@ func (b *Bucket) checkNotClosed(ctx context.Context) error {
 	if !due {
 		return nil
 	}
-	e, err := b.Get(ctx, KeyOpen)
+	e, err := b.Get(ctx, bucketkey.Open)
 	if err != nil {
 		return fmt.Errorf("%w: the write was stored, but the check that the bucket is still open failed: %w", ErrUnknown, err)
 	}
@@ -147,7 +148,7 @@ func (b *Bucket) recoverFromRollback(ctx context.Context) error {
 	}
 	seen := uint64(math.MaxUint64) // the bucket's last revision in the previous round
 	for n := 0; ; n++ {
-		e, err := b.Get(ctx, KeyOpen)
+		e, err := b.Get(ctx, bucketkey.Open)
 		if err != nil {
 			return err
 		}
@@ -181,7 +182,7 @@ func (b *Bucket) recoverFromRollback(ctx context.Context) error {
 	}
 }
 
-// skipRevisions closes the bucket if e, the record of [KeyOpen], opens it. It uses up at least n revisions,
+// skipRevisions closes the bucket if e, the record of [bucketkey.Open], opens it. It uses up at least n revisions,
 // and returns the last one.
 func (b *Bucket) skipRevisions(ctx context.Context, e Entry, n uint64) (uint64, error) {
 	if b.cfg.PID == "" || !b.mayWritePages(ctx) { // the process may write no other record than e
@@ -192,13 +193,13 @@ func (b *Bucket) skipRevisions(ctx context.Context, e Entry, n uint64) (uint64, 
 			return rev, err
 		}
 	}
-	m := nats.NewMsg(b.prefix + KeyTrial(b.cfg.PID))
+	m := nats.NewMsg(b.prefix + bucketkey.Trial(b.cfg.PID))
 	for ; n > 1; n-- { // the server handles them in order, so only the last needs a reply
 		if err := b.nc.PublishMsg(m); err != nil {
 			return 0, unknownOutcome(err)
 		}
 	}
-	return b.store(ctx, b.deleteMarker(KeyTrial(b.cfg.PID)))
+	return b.store(ctx, b.deleteMarker(bucketkey.Trial(b.cfg.PID)))
 }
 
 // writeClosed writes n records that close the bucket, and returns the revision of the last one. The first
@@ -206,7 +207,7 @@ func (b *Bucket) skipRevisions(ctx context.Context, e Entry, n uint64) (uint64, 
 func (b *Bucket) writeClosed(ctx context.Context, rev, n uint64) (uint64, error) {
 	value, err := b.encodeOpenRecord(time.Time{})
 	for ; n > 0 && err == nil; n-- {
-		rev, err = b.store(ctx, b.message(Write{Key: KeyOpen, Value: value, GuardRev: rev}, nil))
+		rev, err = b.store(ctx, b.message(Write{Key: bucketkey.Open, Value: value, GuardRev: rev}, nil))
 	}
 	return rev, err
 }

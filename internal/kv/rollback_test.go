@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -67,7 +68,7 @@ func TestManyRevisionsAreSkipped(t *testing.T) {
 				t.Errorf("the next revision is %d, want above %d", got, rev+c.missing)
 			}
 			time.Sleep(2 * time.Second)
-			if e := get(t, b, kv.KeyTrial("a")); e.Rev != 0 {
+			if e := get(t, b, bucketkey.Trial("a")); e.Rev != 0 {
 				t.Errorf("revision %d of %s stays", e.Rev, e.Key)
 			}
 			if n := records.Load(); n > c.most {

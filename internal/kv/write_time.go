@@ -2,10 +2,11 @@ package kv
 
 import (
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 )
 
 // The recorder's copy of a record has the time at which it was copied, not the time at which it was written. The two
@@ -42,8 +43,7 @@ func (b *Bucket) Age(e Entry) time.Duration {
 
 // stampTime adds headerTime to the write of a record from which the history derives events.
 func (b *Bucket) stampTime(key string, h nats.Header) {
-	isLapse := strings.HasPrefix(key, "n.") && strings.HasSuffix(key, ".lapse")
-	makesEvents := key == KeyOpen || strings.HasPrefix(key, "c.") || strings.HasPrefix(key, "v.") || isLapse
+	makesEvents := key == bucketkey.Open || bucketkey.IsClaim(key) || bucketkey.IsView(key) || bucketkey.IsLapse(key)
 	if offset := b.clockOffset.Load(); offset != nil && makesEvents {
 		h[headerTime] = []string{strconv.FormatInt(time.Now().Add(*offset).UnixMilli(), 10)}
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/level"
 )
@@ -41,8 +42,8 @@ func AliveAs(ctx context.Context, b *kv.Bucket, pid string) (SessionRecord, bool
 		wg             sync.WaitGroup // the three reads share one round trip
 	)
 	wg.Go(func() { now, errs[0] = b.Clock(ctx) })
-	wg.Go(func() { claim, errs[1] = b.Get(ctx, KeyPID(pid)) })
-	wg.Go(func() { session, errs[2] = b.Get(ctx, KeySession(pid)) })
+	wg.Go(func() { claim, errs[1] = b.Get(ctx, bucketkey.PIDClaim(pid)) })
+	wg.Go(func() { session, errs[2] = b.Get(ctx, bucketkey.Session(pid)) })
 	wg.Wait()
 	if err := cmp.Or(errs[:]...); err != nil {
 		return SessionRecord{}, false, err
@@ -68,13 +69,13 @@ func readProcesses(ctx context.Context, b *kv.Bucket) ([]process, error) {
 	if err != nil {
 		return nil, err
 	}
-	sessions, err := b.List(ctx, Sessions)
+	sessions, err := b.List(ctx, bucketkey.AllSessions)
 	if err != nil {
 		return nil, err
 	}
 	keys := make([]string, len(sessions))
 	for i, e := range sessions {
-		keys[i] = KeyPID(PIDOf(e.Key))
+		keys[i] = bucketkey.PIDClaim(bucketkey.PIDOf(e.Key))
 	}
 	entries, err := b.GetAll(ctx, keys)
 	if err != nil {
@@ -82,11 +83,11 @@ func readProcesses(ctx context.Context, b *kv.Bucket) ([]process, error) {
 	}
 	claims := make(map[string]kv.Entry, len(entries))
 	for _, e := range entries {
-		claims[PIDOf(e.Key)] = e
+		claims[bucketkey.PIDOf(e.Key)] = e
 	}
 	var all []process
 	for _, e := range sessions {
-		claim := claims[PIDOf(e.Key)]
+		claim := claims[bucketkey.PIDOf(e.Key)]
 		if r, alive := Alive(claim, e, now); r.Inc != 0 {
 			all = append(all, process{r, alive, claim.Rev == r.Inc, now.Sub(e.Stored)})
 		}

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -49,7 +50,7 @@ func TestOlderProcessBlocksLevel(t *testing.T) {
 func TestDeadIsNamedForItsLease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
-		key := lease.KeyElection("x")
+		key := bucketkey.Election("x")
 		acquire(t, a, key, 0)
 		natstest.Check(t, a.Confirm(t.Context()))
 		a.crash()

@@ -36,7 +36,7 @@ func (s *Session) EndIfSilent(ctx context.Context, pid string, inc uint64) (over
 // reads.
 func (c *Challenger) awaitRenewalOrExpiry(ctx context.Context) error {
 	s := c.s
-	e, err := s.b.Get(ctx, KeySession(c.pid))
+	e, err := s.b.Get(ctx, bucketkey.Session(c.pid))
 	if err != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func (c *Challenger) awaitRenewalOrExpiry(ctx context.Context) error {
 		if err := pause.For(ctx, wait); err != nil {
 			return err
 		}
-		if e, err = s.b.Get(ctx, KeySession(c.pid)); err != nil {
+		if e, err = s.b.Get(ctx, bucketkey.Session(c.pid)); err != nil {
 			return err
 		}
 		if c.See(e) {
@@ -77,7 +77,7 @@ func (s *Session) GuestWait(ctx context.Context) (time.Duration, error) {
 	if s.cfg.Lease <= s.b.Longest() {
 		return 0, nil
 	}
-	open, err := s.b.Get(ctx, kv.KeyOpen)
+	open, err := s.b.Get(ctx, bucketkey.Open)
 	if err != nil {
 		return 0, err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
@@ -136,7 +137,7 @@ func (w *candidate) newerRecord(e kv.Entry) (kv.Entry, bool) {
 func (w *candidate) awaitHolderEnd(ctx context.Context, e kv.Entry, r ClaimRecord) (over bool, _ kv.Entry, err error) {
 	s := w.c.s
 	if w.policy.Free {
-		pid, err := s.b.Get(ctx, KeyPID(r.PID))
+		pid, err := s.b.Get(ctx, bucketkey.PIDClaim(r.PID))
 		switch {
 		case err != nil:
 			return false, e, err
@@ -252,7 +253,7 @@ func (s *Session) joinEndWait(pid string, inc uint64, ends bool) (e *sharedWait,
 // proves nothing. So Conclude starts a challenger in the background, which ends the incarnation after the
 // fabric's longest lease.
 func (s *Session) Conclude(ctx context.Context, pid string, inc uint64) (over bool, err error) {
-	e, err := s.b.Get(ctx, KeyPID(pid))
+	e, err := s.b.Get(ctx, bucketkey.PIDClaim(pid))
 	if err == nil && (!isPID(e) || e.Rev < inc) {
 		s.joinEndWait(pid, inc, true) // leave is never called, so the wait runs until the incarnation is over
 	}
@@ -262,7 +263,7 @@ func (s *Session) Conclude(ctx context.Context, pid string, inc uint64) (over bo
 // awaitEnd waits until incarnation inc of pid is over, and relies on the members' coordinator to end it.
 // The coordinator only knows PIDs that have a claim, so without one awaitEnd falls back to awaitExpiry.
 func (s *Session) awaitEnd(ctx context.Context, pid string, inc uint64) error {
-	w, err := s.b.WatchRecord(ctx, KeyPID(pid))
+	w, err := s.b.WatchRecord(ctx, bucketkey.PIDClaim(pid))
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nuid"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
@@ -79,7 +80,7 @@ func (c *Challenger) Challenge(ctx context.Context) (over bool, wait time.Durati
 		return false, wait // an outage has postponed the challenge
 	}
 	// Change notifications can be lost or forged, so read the session before acting.
-	e, err := c.s.b.Get(ctx, KeySession(c.pid))
+	e, err := c.s.b.Get(ctx, bucketkey.Session(c.pid))
 	c.lastErr = err
 	if err != nil {
 		return false, challengeRetryDelay
@@ -110,7 +111,7 @@ func (c *Challenger) Challenge(ctx context.Context) (over bool, wait time.Durati
 // must know that the process has exited.
 func (s *Session) markDead(ctx context.Context, pid string, inc uint64, last, guard kv.Entry) error {
 	r := PIDRecord{
-		Key: KeyPID(pid), State: stateDead, PID: pid, Inc: inc,
+		Key: bucketkey.PIDClaim(pid), State: stateDead, PID: pid, Inc: inc,
 		Host: s.cfg.Host, Since: time.Now().UTC(), Proc: s.processID, Nonce: nuid.Next(),
 	}
 	r.Until, r.Quiet = s.leaseEndTime(last, inc)
@@ -134,12 +135,12 @@ func (s *Session) awaitExpiry(ctx context.Context, pid string, inc uint64, alive
 // awaitExpiry is [Session.awaitExpiry] for a challenger that may have seen the session already.
 func (c *Challenger) awaitExpiry(ctx context.Context, alive func() error) error {
 	s, pid, inc := c.s, c.pid, c.inc
-	claim, err := s.b.WatchRecord(ctx, KeyPID(pid))
+	claim, err := s.b.WatchRecord(ctx, bucketkey.PIDClaim(pid))
 	if err != nil {
 		return err
 	}
 	defer claim.Close()
-	session, err := s.b.Watch(ctx, KeySession(pid))
+	session, err := s.b.Watch(ctx, bucketkey.Session(pid))
 	if err != nil {
 		return err
 	}
@@ -172,7 +173,7 @@ func (c *Challenger) awaitExpiry(ctx context.Context, alive func() error) error 
 				}
 			}
 			if synced && c.silence.since.IsZero() {
-				c.See(kv.Entry{Key: KeySession(pid), Seen: time.Now()})
+				c.See(kv.Entry{Key: bucketkey.Session(pid), Seen: time.Now()})
 			}
 		case <-silenceStored:
 			entries, _ := c.silenceRecord.Take()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -172,7 +173,7 @@ func TestYoungIncarnationIsNotEndedByAnOldSession(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
 		leave(t, a)
-		e, err := b.Bucket().Get(t.Context(), lease.KeySession("a"))
+		e, err := b.Bucket().Get(t.Context(), bucketkey.Session("a"))
 		if err != nil || e.Value == nil {
 			t.Fatalf("the session of a = %v, %v, want the old record", e, err)
 		}
@@ -254,7 +255,7 @@ func TestForgedLeaseDoesNotEndItsHolder(t *testing.T) {
 		a, b := start(t, s, "a"), start(t, s, "b")
 		inc := stateOf(a).Incarnation
 		w := b.Challenger("a", inc)
-		e := natstest.Must(b.Bucket().Get(t.Context(), lease.KeySession("a")))(t)
+		e := natstest.Must(b.Bucket().Get(t.Context(), bucketkey.Session("a")))(t)
 		forged := natstest.Must(json.Marshal(lease.SessionRecord{Key: e.Key, PID: "a", Inc: inc, LeaseMS: 500}))(t)
 		began := time.Now()
 		w.See(kv.Entry{Key: e.Key, Rev: e.Rev, Value: forged, Seen: began})

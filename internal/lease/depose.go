@@ -3,9 +3,9 @@ package lease
 import (
 	"context"
 	"errors"
-	"strings"
 	"sync"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
@@ -22,7 +22,7 @@ var errRenews = errors.New("the holder renews its session")
 
 // check returns an error if p must not be used for the claim key.
 func (p Policy) check(key string) error {
-	if p.Depose != nil && !strings.HasPrefix(key, prefixRoster) {
+	if p.Depose != nil && !bucketkey.IsRosterClaim(key) {
 		return errNoRoster
 	}
 	return nil
@@ -62,7 +62,7 @@ func (w *candidate) checkEvidence(ctx context.Context, e kv.Entry, r ClaimRecord
 		return err
 	}
 	s := w.c.s
-	before, err := s.b.Get(ctx, KeySession(r.Deposed))
+	before, err := s.b.Get(ctx, bucketkey.Session(r.Deposed))
 	if err != nil || !isSession(before, r.DeposedInc) || before.Rev < e.Rev {
 		return err
 	}
@@ -71,14 +71,14 @@ func (w *candidate) checkEvidence(ctx context.Context, e kv.Entry, r ClaimRecord
 
 // missesRenewal returns nil if the session of pid is not renewed for half of its lease.
 func (s *Session) missesRenewal(ctx context.Context, pid string) error {
-	first, err := s.b.Get(ctx, KeySession(pid))
+	first, err := s.b.Get(ctx, bucketkey.Session(pid))
 	if err == nil {
 		err = pause.For(ctx, s.leaseOf(first)/2)
 	}
 	if err != nil {
 		return err
 	}
-	second, err := s.b.Get(ctx, KeySession(pid))
+	second, err := s.b.Get(ctx, bucketkey.Session(pid))
 	if err == nil && second.Rev != first.Rev {
 		return errRenews
 	}

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -17,8 +18,8 @@ var alwaysDepose = lease.Policy{Depose: func(context.Context, lease.Holder) erro
 func TestOnlyRostersAreTakenOnEvidence(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
-		g := acquire(t, a, lease.KeyElection("x"), 0)
-		if _, err := b.Claim(lease.KeyElection("x")).AcquireBy(within(t, time.Second), alwaysDepose); err == nil || !g.Valid() {
+		g := acquire(t, a, bucketkey.Election("x"), 0)
+		if _, err := b.Claim(bucketkey.Election("x")).AcquireBy(within(t, time.Second), alwaysDepose); err == nil || !g.Valid() {
 			t.Errorf("an election was taken on evidence: %v", err)
 		}
 		leave(t, a, b)
@@ -29,7 +30,7 @@ func TestOnlyRostersAreTakenOnEvidence(t *testing.T) {
 // successor counts only if that one misses a renewal. The server refuses what the first holder still writes.
 func TestDeposedHolder(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		key := lease.KeyRoster("x")
+		key := bucketkey.RosterClaim("x")
 		a, b, c := start(t, s, "a"), start(t, s, "b"), start(t, s, "c")
 		first := acquire(t, a, key, 0)
 		second := natstest.Must(b.Claim(key).AcquireBy(within(t, time.Second), alwaysDepose))(t)
@@ -38,7 +39,7 @@ func TestDeposedHolder(t *testing.T) {
 		if cause := context.Cause(first.Context()); !errors.Is(cause, lease.ErrDeposed) {
 			t.Errorf("the first grant has ended with %v, want ErrDeposed", cause)
 		}
-		if err := first.Put(t.Context(), lease.KeyEntry("x", "late"), nil); !errors.Is(err, lease.ErrFenced) {
+		if err := first.Put(t.Context(), bucketkey.ElectionValue("x", "late"), nil); !errors.Is(err, lease.ErrFenced) {
 			t.Errorf("a write under the first grant = %v, want ErrFenced", err)
 		}
 		if _, err := c.Claim(key).AcquireBy(within(t, 3*ttl), alwaysDepose); err == nil || !second.Valid() {

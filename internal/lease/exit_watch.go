@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
@@ -13,7 +14,7 @@ import (
 // means that a last renewal was still in flight, so it retries until the write succeeds or the incarnation
 // is over.
 func (s *Session) awaitProcessExit(ctx context.Context, pid string, inc uint64) error {
-	e, err := s.b.Get(ctx, KeyPID(pid))
+	e, err := s.b.Get(ctx, bucketkey.PIDClaim(pid))
 	if err != nil {
 		return err
 	}
@@ -29,7 +30,7 @@ func (s *Session) awaitProcessExit(ctx context.Context, pid string, inc uint64) 
 	}
 	s.cfg.Logger.Info("the process of a session has exited", "pid", pid, "rev", inc, "process", r.Process)
 	for n := 0; ; n++ {
-		e, err := s.b.Get(ctx, KeySession(pid))
+		e, err := s.b.Get(ctx, bucketkey.Session(pid))
 		if err == nil && isSession(e, inc) && s.markDead(ctx, pid, inc, e, e) == nil {
 			return nil
 		}

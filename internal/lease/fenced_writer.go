@@ -15,9 +15,6 @@ import (
 // MaxEntry is the largest value that [Grant.Put] accepts, in bytes.
 const MaxEntry = 64 << 10
 
-// KeyEntry returns the bucket's key for the value that the leaders of the election name store under key.
-func KeyEntry(name, key string) string { return "e." + name + "." + key }
-
 // An EntryRecord is a value that the holder of a claim stores in the bucket.
 type EntryRecord struct {
 	Key   string `json:"key"`
@@ -119,7 +116,7 @@ func (w *fencedWriter) acquire(ctx context.Context) (_ context.Context, drop fun
 	return ctx, func() { stop(); cancel(nil); <-w.sem }, nil
 }
 
-// Put stores value under key if this grant still has the claim. key must come from [KeyEntry]. The error
+// Put stores value under key if this grant still has the claim. key must come from [bucketkey.ElectionValue]. The error
 // wraps [ErrFenced] if another session has taken the claim, and [ErrReleased] if the claim is being
 // released.
 //

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -17,8 +18,8 @@ import (
 // useElection has p lead the election name once, and keep a value. It returns the grant, which has ended.
 func useElection(t *testing.T, p *proc, name, value string) *lease.Grant {
 	t.Helper()
-	g := acquire(t, p, lease.KeyElection(name), 0)
-	natstest.Check(t, g.Put(t.Context(), lease.KeyEntry(name, "k"), []byte(value)))
+	g := acquire(t, p, bucketkey.Election(name), 0)
+	natstest.Check(t, g.Put(t.Context(), bucketkey.ElectionValue(name, "k"), []byte(value)))
 	release(t, g)
 	return g
 }
@@ -26,7 +27,7 @@ func useElection(t *testing.T, p *proc, name, value string) *lease.Grant {
 // storedValue returns what the leaders of an election have kept.
 func storedValue(t *testing.T, p *proc, name string) string {
 	t.Helper()
-	value := natstest.Must(p.Entry(t.Context(), lease.KeyEntry(name, "k")))(t)
+	value := natstest.Must(p.Entry(t.Context(), bucketkey.ElectionValue(name, "k")))(t)
 	return string(value)
 }
 
@@ -38,26 +39,26 @@ func TestForget(t *testing.T) {
 		for _, name := range []string{"old", "soon", "led", "died", "young", "back"} {
 			useElection(t, a, name, "1")
 		}
-		acquire(t, a, lease.KeyElection("led"), 0)
-		acquire(t, c, lease.KeyElection("died"), 0)
+		acquire(t, a, bucketkey.Election("led"), 0)
+		acquire(t, c, bucketkey.Election("died"), 0)
 		c.crash()
 		time.Sleep(age)
 		useElection(t, a, "young", "2")
 
 		forget := func(dry bool, want ...string) {
 			t.Helper()
-			if got, err := b.Forget(within(t, time.Minute), lease.Elections, age, dry); err != nil || !slices.Equal(got, want) {
+			if got, err := b.Forget(within(t, time.Minute), bucketkey.AllElections, age, dry); err != nil || !slices.Equal(got, want) {
 				t.Errorf("Forget, dry: %v = %q, %v, want %q", dry, got, err, want)
 			}
 		}
 		forget(true, "back", "old", "soon")
 		go func() { // Forget sees that nobody has used "back", and waits until b has used it
-			g, err := b.Claim(lease.KeyElection("back")).AcquireBy(t.Context(), lease.Policy{Delay: func() time.Duration { return time.Second }})
+			g, err := b.Claim(bucketkey.Election("back")).AcquireBy(t.Context(), lease.Policy{Delay: func() time.Duration { return time.Second }})
 			if err != nil {
 				t.Error(err)
 				return
 			}
-			if err := errors.Join(g.Put(t.Context(), lease.KeyEntry("back", "k"), []byte("3")), g.Release(t.Context())); err != nil {
+			if err := errors.Join(g.Put(t.Context(), bucketkey.ElectionValue("back", "k"), []byte("3")), g.Release(t.Context())); err != nil {
 				t.Error(err)
 			}
 		}()
@@ -86,7 +87,7 @@ func TestForget(t *testing.T) {
 		if g := useElection(t, a, "old", "6"); g.Term != 3 || g.Token <= last {
 			t.Errorf("of old it is term %d with token %d, want term 3, with one above %d", g.Term, g.Token, last)
 		}
-		if got, err := a.Forget(within(t, time.Minute), lease.Elections, age, false); err != nil || !slices.Contains(got, "died") {
+		if got, err := a.Forget(within(t, time.Minute), bucketkey.AllElections, age, false); err != nil || !slices.Contains(got, "died") {
 			t.Errorf("Forget = %q, %v, want also the election whose leader nobody else found dead", got, err)
 		}
 	})
@@ -100,7 +101,7 @@ func TestForgetKeepsANameThatIsUsedMeanwhile(t *testing.T) {
 		defer leave(t, a, b)
 		useElection(t, a, "back", "1")
 		time.Sleep(age + time.Second)
-		names, err := b.ForgetExcept(within(t, time.Minute), lease.Elections, age, false, func(context.Context, string, lease.ClaimRecord) (bool, error) {
+		names, err := b.ForgetExcept(within(t, time.Minute), bucketkey.AllElections, age, false, func(context.Context, string, lease.ClaimRecord) (bool, error) {
 			useElection(t, a, "back", "2")
 			return false, nil
 		})
@@ -117,18 +118,18 @@ func TestForgetGroupOfTheDead(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := start(t, s, "a")
 		defer leave(t, a)
-		release(t, acquire(t, a, lease.KeyRoster(lease.RosterGroup("g")), 0))
+		release(t, acquire(t, a, bucketkey.RosterClaim(bucketkey.GroupRoster("g")), 0))
 		last := start(t, s, "pod-0")
 		incs := [10]uint64{stateOf(last).Incarnation}
 		last.crash()
 		for i, inc := range incs {
 			pid := fmt.Sprint("pod-", i)
-			value := fmt.Appendf(nil, `{"key":%q,"pid":%q,"inc":%d}`, lease.KeyGroupMember("g", pid), pid, max(inc, 1))
-			natstest.Must(a.Bucket().Put(t.Context(), kv.Write{Key: lease.KeyGroupMember("g", pid), Value: value}))(t)
+			value := fmt.Appendf(nil, `{"key":%q,"pid":%q,"inc":%d}`, bucketkey.GroupMember("g", pid), pid, max(inc, 1))
+			natstest.Must(a.Bucket().Put(t.Context(), kv.Write{Key: bucketkey.GroupMember("g", pid), Value: value}))(t)
 		}
 		time.Sleep(time.Hour)
 		began := time.Now()
-		names, err := a.Forget(within(t, 5*time.Minute), lease.Groups, time.Minute, false)
+		names, err := a.Forget(within(t, 5*time.Minute), bucketkey.AllGroupClaims, time.Minute, false)
 		if took := time.Since(began); err != nil || !slices.Equal(names, []string{"g"}) || took > 20*time.Second {
 			t.Errorf("Forget = %q, %v after %v, want g after the time of one lease", names, err, took)
 		}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -14,7 +15,7 @@ func TestLevelRecords(t *testing.T) {
 	g := natstest.OpenGolden(t, "level1/lease.txt")
 	since := time.Date(2026, 12, 21, 10, 30, 0, 123456789, time.UTC)
 	const inc, token, nonce = 1 << 50, 1<<50 + 7, "nOnCe0123456789abcdefg"
-	text := EntryRecord{Key: KeyEntry("boss", "cursor"), PID: "a", Token: token, Nonce: nonce}
+	text := EntryRecord{Key: bucketkey.ElectionValue("boss", "cursor"), PID: "a", Token: token, Nonce: nonce}
 	bytes := text
 	text.set([]byte("17"))
 	bytes.set([]byte{0xff, 0})
@@ -25,23 +26,23 @@ func TestLevelRecords(t *testing.T) {
 		key    string
 	}{
 		{"pid-held", PIDRecord{
-			Key: KeyPID("a"), State: stateHeld, PID: "a", Inc: inc, Host: "h1", Since: since,
+			Key: bucketkey.PIDClaim("a"), State: stateHeld, PID: "a", Inc: inc, Host: "h1", Since: since,
 			Process: "0/1/2", Prev: stateLeft, Proc: "p1", Nonce: nonce,
-		}, as(ParsePID), KeyPID("a")},
-		{"pid-left", PIDRecord{Key: KeyPID("a"), State: stateLeft, PID: "a", Inc: inc, Since: since, Nonce: nonce}, as(ParsePID), KeyPID("a")},
-		{"pid-dead", PIDRecord{Key: KeyPID("a"), State: stateDead, PID: "a", Inc: inc, Since: since, Nonce: nonce}, as(ParsePID), KeyPID("a")},
+		}, as(ParsePID), bucketkey.PIDClaim("a")},
+		{"pid-left", PIDRecord{Key: bucketkey.PIDClaim("a"), State: stateLeft, PID: "a", Inc: inc, Since: since, Nonce: nonce}, as(ParsePID), bucketkey.PIDClaim("a")},
+		{"pid-dead", PIDRecord{Key: bucketkey.PIDClaim("a"), State: stateDead, PID: "a", Inc: inc, Since: since, Nonce: nonce}, as(ParsePID), bucketkey.PIDClaim("a")},
 		{"session", SessionRecord{
-			Key: KeySession("a"), PID: "a", Inc: inc, Host: "h1", Since: since, LeaseMS: 5000,
+			Key: bucketkey.Session("a"), PID: "a", Inc: inc, Host: "h1", Since: since, LeaseMS: 5000,
 			Meta: map[string]string{"zone": "eu"}, NoInbox: true, N: 3,
-		}, as(ParseSession), KeySession("a")},
+		}, as(ParseSession), bucketkey.Session("a")},
 		{"election-held", ClaimRecord{
-			Key: KeyElection("boss"), State: stateHeld, PID: "a", Inc: inc, Term: 4, Since: since, Token: token, Priority: 2, Nonce: nonce,
-		}, as(ParseClaim), KeyElection("boss")},
-		{"election-released", ClaimRecord{Key: KeyElection("boss"), State: stateReleased, PID: "a", Inc: inc, Term: 4, Since: since, Nonce: nonce}, as(ParseClaim), KeyElection("boss")},
-		{"election-handover", ClaimRecord{Key: KeyElection("boss"), State: stateHandover, PID: "a", Inc: inc, Term: 4, Since: since, To: "b", Nonce: nonce}, as(ParseClaim), KeyElection("boss")},
-		{"roster-held", ClaimRecord{Key: KeyRoster(RosterMembers), State: stateHeld, PID: "a", Inc: inc, Term: 1, Since: since, Nonce: nonce}, as(ParseClaim), KeyRoster(RosterMembers)},
-		{"entry-text", text, as(parseEntry), KeyEntry("boss", "cursor")},
-		{"entry-bytes", bytes, as(parseEntry), KeyEntry("boss", "cursor")},
+			Key: bucketkey.Election("boss"), State: stateHeld, PID: "a", Inc: inc, Term: 4, Since: since, Token: token, Priority: 2, Nonce: nonce,
+		}, as(ParseClaim), bucketkey.Election("boss")},
+		{"election-released", ClaimRecord{Key: bucketkey.Election("boss"), State: stateReleased, PID: "a", Inc: inc, Term: 4, Since: since, Nonce: nonce}, as(ParseClaim), bucketkey.Election("boss")},
+		{"election-handover", ClaimRecord{Key: bucketkey.Election("boss"), State: stateHandover, PID: "a", Inc: inc, Term: 4, Since: since, To: "b", Nonce: nonce}, as(ParseClaim), bucketkey.Election("boss")},
+		{"roster-held", ClaimRecord{Key: bucketkey.RosterClaim(bucketkey.MembersRoster), State: stateHeld, PID: "a", Inc: inc, Term: 1, Since: since, Nonce: nonce}, as(ParseClaim), bucketkey.RosterClaim(bucketkey.MembersRoster)},
+		{"entry-text", text, as(parseEntry), bucketkey.ElectionValue("boss", "cursor")},
+		{"entry-bytes", bytes, as(parseEntry), bucketkey.ElectionValue("boss", "cursor")},
 	} {
 		old := g.JSON(row.name, encode(row.record))
 		got, err := row.read(kv.Entry{Key: row.key, Rev: inc, Value: old})
@@ -50,8 +51,8 @@ func TestLevelRecords(t *testing.T) {
 		}
 	}
 	for name, key := range map[string]string{
-		"key-view": KeyView(RosterMembers), "key-view-of-group": KeyView(RosterGroup("g1")), "key-wish": KeyGroupMember("g1", "a"),
-		"key-fence": KeyFence("g1", "3"), "key-value": KeyValue("g1", "cursor"),
+		"key-view": bucketkey.View(bucketkey.MembersRoster), "key-view-of-group": bucketkey.View(bucketkey.GroupRoster("g1")), "key-wish": bucketkey.GroupMember("g1", "a"),
+		"key-fence": bucketkey.Fence("g1", "3"), "key-value": bucketkey.GroupValue("g1", "cursor"),
 	} {
 		g.Bytes(name, []byte(key))
 	}

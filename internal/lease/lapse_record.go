@@ -4,18 +4,13 @@ import (
 	"context"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 // The records in this file are only for the history. They grant and revoke nothing.
-
-// Lapses matches the keys of all [LapseRecord]s.
-const Lapses = prefixReserved + "*.lapse"
-
-// KeyLapse returns the key of a PID's [LapseRecord].
-func KeyLapse(pid string) string { return prefixReserved + token.WritePID(pid) + ".lapse" }
 
 // lapseTTL is the TTL of a LapseRecord. The recorder keeps a copy.
 const lapseTTL = time.Hour
@@ -37,7 +32,7 @@ type LapseRecord struct {
 // ParseLapse parses a LapseRecord.
 func ParseLapse(e kv.Entry) (r LapseRecord, err error) {
 	err = parse(e, &r)
-	if err == nil && (r.Key != e.Key || token.CheckPID(r.PID) != nil || e.Key != KeyLapse(r.PID) || r.From.IsZero() || r.To.Before(r.From)) {
+	if err == nil && (r.Key != e.Key || token.CheckPID(r.PID) != nil || e.Key != bucketkey.Lapse(r.PID) || r.From.IsZero() || r.To.Before(r.From)) {
 		err = &ForeignError{Key: e.Key}
 	}
 	return r, err
@@ -51,7 +46,7 @@ func (s *Session) Trouble() kv.Trouble {
 			err = *last
 		}
 	}
-	return s.b.TroubleOf(KeySession(s.cfg.PID), err)
+	return s.b.TroubleOf(bucketkey.Session(s.cfg.PID), err)
 }
 
 // RecordLapses makes the session write a [LapseRecord] after each period without a lease.
@@ -70,7 +65,7 @@ func (s *Session) RecordLapses() {
 			if hold, err = s.Held(s.lifetime); err != nil {
 				return
 			}
-			r := LapseRecord{Key: KeyLapse(s.cfg.PID), PID: s.cfg.PID, Inc: old.Incarnation, Why: why, Resumed: hold.Incarnation == old.Incarnation}
+			r := LapseRecord{Key: bucketkey.Lapse(s.cfg.PID), PID: s.cfg.PID, Inc: old.Incarnation, Why: why, Resumed: hold.Incarnation == old.Incarnation}
 			// A paused process notices the expiry late.
 			length := max(-old.timeLeft(0), s.cfg.Clock.Since(noticed))
 			if err := s.writeLapse(hold, r, length); err != nil {

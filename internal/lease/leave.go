@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nuid"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
@@ -32,7 +33,7 @@ func (s *Session) releasePID(ctx context.Context) {
 // writeLeft writes that incarnation inc of this session has left.
 func (s *Session) writeLeft(ctx context.Context, inc uint64) error {
 	r := PIDRecord{
-		Key: KeyPID(s.cfg.PID), State: stateLeft, PID: s.cfg.PID, Inc: inc,
+		Key: bucketkey.PIDClaim(s.cfg.PID), State: stateLeft, PID: s.cfg.PID, Inc: inc,
 		Host: s.cfg.Host, Since: time.Now().UTC(), Failure: s.failures.leaveFailure(), Proc: s.processID, Nonce: nuid.Next(),
 	}
 	return s.writeRelease(ctx, r.Key, inc, encode(r), leftPIDTTL)

@@ -1,8 +1,9 @@
 package lease
 
 import (
-	"strings"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 )
 
 // Leads returns the elections in which the process is a candidate or the leader. The value is true if the
@@ -14,7 +15,7 @@ func (s *Session) Leads() map[string]bool {
 	all := map[string]bool{}
 	for key, used := range s.claims {
 		c := used.Value()
-		if name, ok := strings.CutPrefix(key, prefixElection); ok && c != nil {
+		if name, ok := bucketkey.ElectionOf(key); ok && c != nil {
 			if p := c.Phase(); p != PhaseIdle {
 				all[name] = p == PhaseHeld
 			}

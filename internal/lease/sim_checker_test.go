@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
@@ -84,7 +85,7 @@ func (t *simChecker) session(b *simBucket, e kv.Entry) {
 		t.wrongf("%s: %v", e.Key, err)
 		return
 	}
-	if has := b.read(lease.KeyPID(r.PID)).seq; has != r.Inc {
+	if has := b.read(bucketkey.PIDClaim(r.PID)).seq; has != r.Inc {
 		t.wrongf("%s is renewed by incarnation %d, and %d has the PID", e.Key, r.Inc, has)
 	}
 	n := renewal{r.Inc, time.Now(), r.Lease()}
@@ -138,11 +139,11 @@ func (t *simChecker) claim(b *simBucket, e kv.Entry) {
 		if r.Term != before.Term+1 {
 			t.wrongf("%s: term %d after %d", e.Key, r.Term, before.Term)
 		}
-		deposed := held && e.Key == lease.KeyRoster(simRoster) && r.Deposed == before.PID && r.DeposedInc == before.Inc
+		deposed := held && e.Key == bucketkey.RosterClaim(simRoster) && r.Deposed == before.PID && r.DeposedInc == before.Inc
 		if r.Deposed != "" && !deposed {
 			t.wrongf("%s says that %s was deposed, over %+v", e.Key, r.Deposed, before)
 		}
-		if held && !same && !deposed && b.read(lease.KeyPID(before.PID)).seq <= before.Inc {
+		if held && !same && !deposed && b.read(bucketkey.PIDClaim(before.PID)).seq <= before.Inc {
 			t.wrongf("%s is taken by %s from %s, whose incarnation %d is not over", e.Key, r.PID, before.PID, before.Inc)
 		}
 		t.terms[e.Rev] = r.Inc

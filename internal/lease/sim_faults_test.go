@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
@@ -109,7 +110,7 @@ func (s *simServer) forge(key string) {
 	case strings.HasPrefix(key, "c.p."):
 		record = lease.PIDRecord{Key: key, State: "dead", PID: pid}
 	case strings.HasPrefix(key, "s."):
-		record = lease.SessionRecord{Key: key, PID: pid, Inc: b.read(lease.KeyPID(pid)).seq, LeaseMS: 1}
+		record = lease.SessionRecord{Key: key, PID: pid, Inc: b.read(bucketkey.PIDClaim(pid)).seq, LeaseMS: 1}
 	}
 	data, err := json.Marshal(record)
 	if err != nil {
@@ -308,11 +309,11 @@ func (w *simWorld) injectFault() {
 	case n < 66:
 		w.s.restart(w.between(500*time.Millisecond, 2*simLongest))
 	case n < 76:
-		w.s.dropRecord(lease.KeySession(p.pid))
+		w.s.dropRecord(bucketkey.Session(p.pid))
 	case n < 80:
-		w.s.writeForeignRecord(lease.KeySession(p.pid))
+		w.s.writeForeignRecord(bucketkey.Session(p.pid))
 	default:
-		keys := []string{lease.KeySession(p.pid), lease.KeyPID(p.pid), lease.KeyElection("x"), lease.KeyElection("y")}
+		keys := []string{bucketkey.Session(p.pid), bucketkey.PIDClaim(p.pid), bucketkey.Election("x"), bucketkey.Election("y")}
 		w.s.forge(keys[w.rand.IntN(len(keys))])
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -242,7 +243,7 @@ func TestGetAfterAPutInDoubtIsNotFromThePast(t *testing.T) {
 			scripted(t, func(t *testing.T, w *simWorld) {
 				s, session := w.s, w.join(t, "a", simLongest)
 				g := acquire(t, session, "c.e.x", 0)
-				key := lease.KeyEntry("x", "cursor")
+				key := bucketkey.ElectionValue("x", "cursor")
 				natstest.Check(t, g.Put(within(t, time.Minute), key, []byte("old")))
 				// The answers to writes of the key are lost, and reads of it come from the past.
 				reads := 0

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
@@ -306,10 +307,10 @@ func (s *simServer) holder(name string) lease.ClaimRecord {
 	if s.bucket == nil {
 		return lease.ClaimRecord{}
 	}
-	key := lease.KeyElection(name)
+	key := bucketkey.Election(name)
 	e := s.bucket.read(key)
 	r, err := lease.ParseClaim(kv.Entry{Key: key, Rev: e.seq, Value: e.value})
-	if err != nil || !r.Held() || s.bucket.read(lease.KeyPID(r.PID)).seq > r.Inc {
+	if err != nil || !r.Held() || s.bucket.read(bucketkey.PIDClaim(r.PID)).seq > r.Inc {
 		return lease.ClaimRecord{}
 	}
 	return r

@@ -16,6 +16,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -130,7 +131,7 @@ func (w *simWorld) runProcess(p *simProc, r *rand.Rand) {
 	b := w.bucket(nc, term, logger)
 	var claim *kv.Entry // Join reads it while it opens the bucket, so it may be stale or even from an earlier bucket
 	if r.IntN(2) == 0 {
-		if e, err := b.Get(p.ctx, lease.KeyPID(p.pid)); err == nil {
+		if e, err := b.Get(p.ctx, bucketkey.PIDClaim(p.pid)); err == nil {
 			claim = &e
 		}
 	}
@@ -200,10 +201,10 @@ func (w *simWorld) campaign(p *simProc, s *lease.Session, name string, r *rand.R
 			Grace: time.Duration(r.IntN(3)) * 300 * time.Millisecond, Lasting: r.IntN(3) == 0, Free: r.IntN(6) == 0,
 			Priority: r.IntN(3),
 		}
-		key := lease.KeyElection(name)
+		key := bucketkey.Election(name)
 		if name == simRoster {
 			after := time.Duration(r.ExpFloat64() * float64(8*time.Second))
-			key, policy = lease.KeyRoster(name), lease.Policy{Free: policy.Free}
+			key, policy = bucketkey.RosterClaim(name), lease.Policy{Free: policy.Free}
 			policy.Depose = func(ctx context.Context, _ lease.Holder) error { return pause.For(ctx, after) }
 		}
 		g, err := s.Claim(key).AcquireBy(ctx, policy)
@@ -284,7 +285,7 @@ func (w *simWorld) lead(p *simProc, g *lease.Grant, name string, policy lease.Po
 
 // writeEntries stores values under the claim's guard, and reads what is there first.
 func (w *simWorld) writeEntries(ctx context.Context, g *lease.Grant, name string) {
-	key := lease.KeyEntry(name, "n")
+	key := bucketkey.ElectionValue(name, "n")
 	if _, err := g.Get(ctx, key); err != nil {
 		return
 	}
@@ -298,7 +299,7 @@ func (w *simWorld) writeEntries(ctx context.Context, g *lease.Grant, name string
 
 // observe follows who holds a claim, until ctx ends.
 func (w *simWorld) observe(ctx context.Context, s *lease.Session, name string) {
-	err := s.Observe(ctx, lease.KeyElection(name), func(h lease.Holder) bool {
+	err := s.Observe(ctx, bucketkey.Election(name), func(h lease.Holder) bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.seen[name] = append(w.seen[name], h)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nuid"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
@@ -44,7 +45,7 @@ func (s *Session) startIncarnation(ctx context.Context) (*Hold, error) {
 
 // takePID takes the claim of the PID for this process, and returns the new incarnation.
 func (s *Session) takePID(ctx context.Context) (uint64, error) {
-	key := KeyPID(s.cfg.PID)
+	key := bucketkey.PIDClaim(s.cfg.PID)
 	var removed uint64 // the revision of a delete marker whose holder's lease has been waited for
 	refusals := 0
 	for {
@@ -70,7 +71,7 @@ func (s *Session) takePID(ctx context.Context) (uint64, error) {
 				s.inheritFailure(*r.Failure)
 			}
 		} else if e.Rev > removed { // the claim was deleted, and its holder may still be alive
-			last, err := s.b.Get(ctx, KeySession(s.cfg.PID))
+			last, err := s.b.Get(ctx, bucketkey.Session(s.cfg.PID))
 			if err == nil { // the holder can no longer renew its lease, but trusts it until it expires
 				err = pause.For(ctx, expiryWait(s.leaseOf(last)))
 			}
@@ -111,7 +112,7 @@ func (s *Session) readPIDClaim(ctx context.Context) (kv.Entry, error) {
 		s.cfg.Claim = nil
 		return *e, nil
 	}
-	return s.b.Get(ctx, KeyPID(s.cfg.PID))
+	return s.b.Get(ctx, bucketkey.PIDClaim(s.cfg.PID))
 }
 
 // leaseOf returns the lease that the session e states, or the fabric's longest lease if e is not a session.
@@ -131,7 +132,7 @@ func (s *Session) awaitPreviousHolder(ctx context.Context, claim kv.Entry, r PID
 	if s.cfg.SharedPID && !absent {
 		return held
 	}
-	last, err := s.b.Get(ctx, KeySession(r.PID))
+	last, err := s.b.Get(ctx, bucketkey.Session(r.PID))
 	if err != nil || absent && s.cfg.Ended(r) && s.markExited(ctx, r.PID, claim, last) {
 		return err
 	}
@@ -197,7 +198,7 @@ func (s *Session) writeFirstSession(ctx context.Context, inc uint64) (*Hold, err
 			return nil, err
 		}
 	}
-	e, err := s.b.Get(ctx, KeySession(s.cfg.PID))
+	e, err := s.b.Get(ctx, bucketkey.Session(s.cfg.PID))
 	if err != nil {
 		return nil, err
 	}

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/token"
 )
 
@@ -27,12 +27,12 @@ const hashBytes = 16
 // Key returns the bucket's key for the lock name. Names are hashed because they may contain any byte.
 func Key(name string) string {
 	sum := sha256.Sum256([]byte(name))
-	return lease.KeyLock(hex.EncodeToString(sum[:hashBytes]))
+	return bucketkey.Lock(hex.EncodeToString(sum[:hashBytes]))
 }
 
 // IsKey reports whether key could be a result of [Key].
 func IsKey(key string) bool {
-	hash, ok := strings.CutPrefix(key, lease.KeyLock(""))
+	hash, ok := bucketkey.LockHashOf(key)
 	return ok && len(hash) == 2*hashBytes && strings.Trim(hash, "0123456789abcdef") == ""
 }
 

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -19,7 +19,7 @@ var sample = Record{Key: Key("order/4711"), Name: "order/4711", First: 1000, Ent
 func TestGoldenRecords(t *testing.T) {
 	g := natstest.OpenGolden(t, "level4/lock.txt")
 	g.Bytes("key", []byte(sample.Key))
-	g.Bytes("sweep-key", []byte(lease.KeyLockSweep))
+	g.Bytes("sweep-key", []byte(bucketkey.LockSweep))
 	for name, want := range map[string]Record{"held": sample, "empty": {Key: sample.Key, First: 1000}} {
 		got, err := Parse(kv.Entry{Key: want.Key, Rev: 1010, Value: g.JSON(name, want.Encode())})
 		if err != nil || !reflect.DeepEqual(got, want) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nuid"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/latest"
 	"github.com/natsfabric/natsfabric/internal/lease"
@@ -36,7 +37,7 @@ func (r *Roster) coordinate(until context.Context, g *lease.Grant) error {
 		})
 	}()
 	defer func() { cancel(); <-failed; failed <- nil }()
-	if r.cfg.Name == lease.RosterMembers { // one process per fabric deletes orphaned pages of large records
+	if r.cfg.Name == bucketkey.MembersRoster { // one process per fabric deletes orphaned pages of large records
 		var sweep sync.WaitGroup
 		sweep.Go(func() { r.bucket.SweepUntil(ctx) })
 		defer func() { cancel(); sweep.Wait() }()

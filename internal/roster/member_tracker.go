@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
@@ -32,7 +33,7 @@ type TrackerConfig struct {
 // renewed twice.
 func TrackMembers(cfg TrackerConfig) MemberSource {
 	return func(ctx context.Context, before *View, report func(Membership)) error {
-		sessions, err := cfg.Session.Bucket().Watch(ctx, lease.Sessions)
+		sessions, err := cfg.Session.Bucket().Watch(ctx, bucketkey.AllSessions)
 		if err != nil {
 			return err
 		}
@@ -44,10 +45,10 @@ func TrackMembers(cfg TrackerConfig) MemberSource {
 		}
 		// Most claims may belong to PIDs that never return. So watch only those that have a session or are
 		// in the view.
-		pids, err := cfg.Session.Bucket().WatchSome(ctx, lease.PIDs, func(key string) bool {
-			pid := lease.PIDOf(key)
+		pids, err := cfg.Session.Bucket().WatchSome(ctx, bucketkey.AllPIDClaims, func(key string) bool {
+			pid := bucketkey.PIDOf(key)
 			_, here := before.Find(pid)
-			return here || sessions.Has(lease.KeySession(pid))
+			return here || sessions.Has(bucketkey.Session(pid))
 		})
 		if err != nil {
 			return err
@@ -181,7 +182,7 @@ func (t *memberTracker) handleProbeResult(a completedProbe) (changed bool) {
 func (t *memberTracker) peer(pid string) *peerState {
 	p, ok := t.peers[pid]
 	if !ok {
-		p = &peerState{session: kv.Entry{Key: lease.KeySession(pid), Seen: time.Now()}, member: &zeroMember}
+		p = &peerState{session: kv.Entry{Key: bucketkey.Session(pid), Seen: time.Now()}, member: &zeroMember}
 		t.peers[pid] = p
 	}
 	return p
@@ -193,7 +194,7 @@ func (t *memberTracker) applyClaims(entries []kv.Entry) (changed bool) {
 		r, err := lease.ParsePID(e)
 		if err != nil { // a foreign or absent record neither grants nor revokes anything
 			t.reportForeign(e, err)
-			pid := lease.PIDOf(e.Key)
+			pid := bucketkey.PIDOf(e.Key)
 			if p, ok := t.peers[pid]; ok && e.Value == nil && !p.held {
 				delete(t.peers, pid)
 			}
@@ -225,11 +226,11 @@ func (t *memberTracker) applyClaims(entries []kv.Entry) (changed bool) {
 // applySessions handles changed sessions.
 func (t *memberTracker) applySessions(entries []kv.Entry) (changed bool) {
 	for _, e := range entries {
-		p := t.peer(lease.PIDOf(e.Key))
+		p := t.peer(bucketkey.PIDOf(e.Key))
 		renewed := p.session.Rev != 0 && e.Rev > p.session.Rev // false for the first record that is read
 		p.session = e
 		if p.inc == 0 && e.Value != nil {
-			t.readClaim(lease.KeyPID(lease.PIDOf(e.Key)))
+			t.readClaim(bucketkey.PIDClaim(bucketkey.PIDOf(e.Key)))
 		}
 		if p.challenger != nil {
 			p.challenger.See(e)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/roster"
@@ -36,7 +37,7 @@ func trackEachOther(nodes ...*testNode) (list []*roster.Member) {
 // term returns how many coordinators the roster has had.
 func (p *testNode) term(t *testing.T) uint64 {
 	t.Helper()
-	claims, err := p.session.Claims(t.Context(), lease.KeyRoster("x"))
+	claims, err := p.session.Claims(t.Context(), bucketkey.RosterClaim("x"))
 	if err != nil || len(claims) != 1 {
 		t.Fatalf("the claim is read as %v, %v", claims, err)
 	}

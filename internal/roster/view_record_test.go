@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -19,7 +20,7 @@ import (
 func largeView(members int, name func(i int) (pid, host string)) *View {
 	r := rand.New(rand.NewPCG(1, 2))
 	began := time.Date(2026, 12, 21, 10, 30, 0, 123456789, time.UTC)
-	v := &View{Key: lease.KeyView("members"), Epoch: 100, Token: 1 << 50, PID: "0", Nonce: "0123456789012345678901"}
+	v := &View{Key: bucketkey.View("members"), Epoch: 100, Token: 1 << 50, PID: "0", Nonce: "0123456789012345678901"}
 	inc := uint64(began.UnixMicro())
 	for i := range members {
 		inc += 3 + r.Uint64N(20)

@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 	"weak"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -115,7 +116,7 @@ func lines(v *View) (all []Member) {
 // written, and a step to the same members changes nothing.
 func FuzzView(f *testing.F) {
 	since := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	key := lease.KeyView("members")
+	key := bucketkey.View("members")
 	for _, v := range []View{
 		{Key: key, Epoch: 1, Token: 7, PID: "a", Members: []*Member{{PID: "a", Inc: 7, Host: "h", Since: since, Meta: map[string]string{"k": "v"}}}},
 		{Key: key, Epoch: 2, Token: 9, PID: "b", Gone: []Departure{{PID: "a", Inc: 7, Failed: true}}},

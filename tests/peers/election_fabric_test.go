@@ -11,6 +11,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
@@ -113,7 +114,7 @@ func openProtocolCandidate(ctx context.Context, url, name, id string, ttl time.D
 	if err != nil {
 		return nil, err
 	}
-	return &protocolCandidate{nc: nc, s: s, claim: s.Claim(lease.KeyElection(name))}, nil
+	return &protocolCandidate{nc: nc, s: s, claim: s.Claim(bucketkey.Election(name))}, nil
 }
 
 func (c *protocolCandidate) campaign(ctx context.Context) (err error) {

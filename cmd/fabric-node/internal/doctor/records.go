@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
@@ -46,7 +46,7 @@ func (d *doctor) checkRecords(ctx context.Context) {
 			}
 			continue
 		}
-		if e.Key == kv.KeyOpen {
+		if e.Key == bucketkey.Open {
 			speaks = kv.LevelOf(e)
 		}
 		byKey[e.Key] = e
@@ -57,7 +57,7 @@ func (d *doctor) checkRecords(ctx context.Context) {
 	d.noteConsumerGroups(slices.Collect(maps.Values(byKey)))
 	var living []lease.SessionRecord
 	for pid, claim := range claims {
-		session := byKey[lease.KeySession(pid)]
+		session := byKey[bucketkey.Session(pid)]
 		if s, alive := lease.Alive(claim, session, now); alive {
 			living = append(living, s)
 		} else if s, err := lease.ParseSession(session); err == nil && s.Inc != claim.Rev && session.Rev > claim.Rev {
@@ -128,7 +128,7 @@ const slowElectionCount = 10_000
 func (d *doctor) checkElectionCount(entries []kv.Entry) {
 	n := 0
 	for _, e := range entries {
-		if strings.HasPrefix(e.Key, lease.KeyElection("")) {
+		if bucketkey.IsElection(e.Key) {
 			n++
 		}
 	}

@@ -22,9 +22,9 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/server"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
 // flags holds the flags of lead, cron and lock.
@@ -261,7 +261,7 @@ func (s *supervisor) createElections() error {
 func (s *supervisor) endExpiredLeaders(node *fabric.Node) {
 	var wg sync.WaitGroup
 	for _, name := range s.electionNames() {
-		wg.Go(func() { inside.Host(node).Session.EndLapsed(s.member.Context(), lease.KeyElection(name)) })
+		wg.Go(func() { inside.Host(node).Session.EndLapsed(s.member.Context(), bucketkey.Election(name)) })
 	}
 	wg.Wait()
 }
