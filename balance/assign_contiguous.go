@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/placement"
-	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 // A workerRequest is the number of indices that one member requests.
@@ -23,7 +23,7 @@ type workerRequest struct {
 // A passive member gets First -1 and no workers. So does a member that would raise the total above
 // [MaxTotal]. The placement of the PID self is marked as the caller's.
 func assignContiguous(self string, wants []workerRequest) (placed []Placed, total int) {
-	order := token.Order(func(yield func(string) bool) {
+	order := names.Order(func(yield func(string) bool) {
 		for _, w := range wants {
 			if !yield(w.pid) {
 				return

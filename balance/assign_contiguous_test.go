@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 func TestAssign(t *testing.T) {
@@ -135,7 +135,7 @@ func checkPlaced(t *testing.T, wants []workerRequest, placed []Placed, total int
 	for _, w := range wants {
 		asked[fmt.Sprint(w.pid, w.granted())]++
 	}
-	order := token.Order(func(yield func(string) bool) {
+	order := names.Order(func(yield func(string) bool) {
 		for _, w := range wants {
 			if !yield(w.pid) {
 				return

@@ -8,8 +8,8 @@ import (
 	"math"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/placement"
-	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 // Defaults of [Config].
@@ -250,12 +250,12 @@ func (c Config) checkDivision() error {
 		return &ConfigError{"PerZone", "it needs Partitions"}
 	case c.PerZone && c.Zone == "" && !c.Passive:
 		return &ConfigError{"Zone", "PerZone needs one"}
-	case c.PerZone && c.Zone != "" && token.Check("zone", c.Zone) != nil:
-		return &ConfigError{"Zone", fmt.Sprintf("with PerZone it must be a name: %v", token.Check("zone", c.Zone))}
+	case c.PerZone && c.Zone != "" && names.Check("zone", c.Zone) != nil:
+		return &ConfigError{"Zone", fmt.Sprintf("with PerZone it must be a name: %v", names.Check("zone", c.Zone))}
 	case c.Weight < 0 || c.Weight > MaxWeight:
 		return outside("Weight", c.Weight, 0, MaxWeight)
-	case len(c.Zone) > token.MaxLen:
-		return &ConfigError{"Zone", fmt.Sprintf("it has %d bytes, at most %d are allowed", len(c.Zone), token.MaxLen)}
+	case len(c.Zone) > names.MaxLen:
+		return &ConfigError{"Zone", fmt.Sprintf("it has %d bytes, at most %d are allowed", len(c.Zone), names.MaxLen)}
 	case c.Rejoin < 0 || c.Rejoin > MaxRejoin:
 		return outside("Rejoin", c.Rejoin, 0, MaxRejoin)
 	case c.Probation > MaxProbation:
@@ -296,7 +296,7 @@ func (c Config) moveBudget(parts int) int {
 	return cmp.Or(c.MoveBudget, max(1, parts/20))
 }
 
-func checkGroup(name string) error { return token.Check("group", name) }
+func checkGroup(name string) error { return names.Check("group", name) }
 
 // checkWorkers validates a number of workers, and replaces 0 by the default.
 func checkWorkers(n int) (int, error) {

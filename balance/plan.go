@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
-	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 // A membershipID identifies one membership. An incarnation that leaves a group and joins it again gets a
@@ -61,7 +61,7 @@ func (p viewPlanner) plan(before, next *roster.View) (soon bool) {
 	if before.Kind == next.Kind { // assignments do not survive a change of kind
 		p.carryOver(before, next, k)
 	}
-	order := token.Order(func(yield func(string) bool) {
+	order := names.Order(func(yield func(string) bool) {
 		for _, m := range next.Members {
 			if !yield(m.PID) {
 				return

@@ -8,16 +8,16 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/pause"
-	"github.com/natsfabric/natsfabric/internal/token"
 )
 
-func valueKey(group, key string) string { return bucketkey.GroupValue(group, token.WritePID(key)) }
+func valueKey(group, key string) string { return bucketkey.GroupValue(group, names.WritePID(key)) }
 
 // checkKey returns a [*NameError] unless key has the syntax of a PID. Unlike PIDs, keys have no reserved
 // names.
 func checkKey(key string) error {
-	if bad, ok := errors.AsType[*NameError](token.CheckPID(key)); ok && key != token.External {
+	if bad, ok := errors.AsType[*NameError](names.CheckPID(key)); ok && key != names.External {
 		return &NameError{Field: "key", Name: key, Reason: bad.Reason}
 	}
 	return nil

@@ -9,8 +9,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/pause"
-	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 // Defaults of [Config].
@@ -156,7 +156,7 @@ func (s Start) check() error {
 }
 
 func (c Config) withDefaults() (Config, error) {
-	if err := token.Check("group", c.Group); err != nil {
+	if err := names.Check("group", c.Group); err != nil {
 		return c, err
 	}
 	for _, f := range []struct {

@@ -14,7 +14,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/advice"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // Headers of a dead letter that say what is missing from it.
@@ -101,7 +101,7 @@ func blankControls(text string) string {
 
 // deadLetterSubject returns a subject that filter matches: * becomes the group, and > the subject of the message.
 func deadLetterSubject(filter, group, subject string) string {
-	if !token.Literal(subject) {
+	if !names.Literal(subject) {
 		subject = group
 	}
 	tokens := strings.Split(filter, ".")

@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/natsfabric/natsfabric/balance"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // Errors that callers branch on with errors.Is.
@@ -59,7 +59,7 @@ var (
 //	Field  string // what the name was for
 //	Name   string // the name as given
 //	Reason string
-type NameError = token.Error
+type NameError = names.Error
 
 // A ConfigError says which field of a Config cannot be used, and why. It wraps [ErrConfig].
 type ConfigError struct {

@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 const (
@@ -24,7 +24,7 @@ const noPartition = -1
 
 // partitionOfMessage returns the partition of a message in a group with the filter f and so many partitions, or noPartition.
 func partitionOfMessage(f *consumerecord.Filter, m *Message, partitions int) int {
-	if f != nil && len(f.Subjects) > 0 && !slices.ContainsFunc(f.Subjects, func(s string) bool { return token.Matches(m.Subject, s) }) {
+	if f != nil && len(f.Subjects) > 0 && !slices.ContainsFunc(f.Subjects, func(s string) bool { return names.Matches(m.Subject, s) }) {
 		return noPartition
 	}
 	if !f.Partitioned() {

@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // The filters for some partitions match a subject exactly if it belongs to one of them, and none covers another.
@@ -22,12 +22,12 @@ func FuzzSubjectsOf(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, subject, first, second string, position int) {
-		if !token.Literal(subject) || (Config{Subjects: []string{first, second}, PartitionToken: position}).checkFilter() != nil || position == 0 {
+		if !names.Literal(subject) || (Config{Subjects: []string{first, second}, PartitionToken: position}).checkFilter() != nil || position == 0 {
 			return
 		}
 		filter, parts := &consumerecord.Filter{Subjects: dropCovered([]string{first, second}), PartitionToken: position, Partitions: 4}, []int{1, 3}
 		filters := subjectsOf(filter, parts)
-		matches := slices.ContainsFunc(filters, func(s string) bool { return token.Matches(subject, s) })
+		matches := slices.ContainsFunc(filters, func(s string) bool { return names.Matches(subject, s) })
 		belongs := slices.Contains(parts, partitionOfMessage(filter, &Message{Subject: subject}, 4))
 		if fallback := slices.Equal(filters, filter.Subjects); belongs && !matches || matches && !belongs && !fallback {
 			t.Errorf("%q of %v: the filters %q match: %t, but it belongs to the partitions: %t", subject, filter, filters, matches, belongs)

@@ -18,7 +18,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // A GroupInfo describes a consumer group.
@@ -82,7 +82,7 @@ func listGroups(ctx context.Context, node *fabric.Node) ([]GroupInfo, error) {
 
 // readGroup returns the description of a group, and its values in the bucket.
 func readGroup(ctx context.Context, node *fabric.Node, group string) (GroupInfo, []kv.Entry, error) {
-	if err := token.Check("group", group); err != nil {
+	if err := names.Check("group", group); err != nil {
 		return GroupInfo{}, nil, err
 	}
 	entries, err := inside.Host(node).Session.Bucket().List(ctx, consumerecord.AllValues(group))

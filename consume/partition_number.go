@@ -7,7 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // A numbering recomputes the partition number that a subject transform gives a message, from the subject as it is stored.
@@ -96,7 +96,7 @@ func (n numbering) partitionOf(subject string, partitions int) int {
 // it into that partition.
 func hasWrongNumber(numberings []numbering, subject string, part, partitions int) (wrong bool) {
 	for _, n := range numberings {
-		if token.Matches(subject, n.stored) {
+		if names.Matches(subject, n.stored) {
 			if n.partitionOf(subject, partitions) == part {
 				return false
 			}

@@ -8,7 +8,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // A groupProgress is what a group has stored, and the stream that it reads.
@@ -27,7 +27,7 @@ type groupProgress struct {
 
 // readProgress reads the progress of a group. If there is no error, the caller must call done.
 func readProgress(ctx context.Context, node *fabric.Node, cfg Config) (progress groupProgress, done func(), err error) {
-	if err := token.Check("group", cfg.Group); err != nil {
+	if err := names.Check("group", cfg.Group); err != nil {
 		return progress, nil, err
 	}
 	g, exists, err := consumerecord.ReadGroup(ctx, inside.Host(node).Session.Bucket(), cfg.Group)

@@ -8,7 +8,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/conn"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 const (
@@ -42,7 +42,7 @@ func explainRefusedPublish(nc *nats.Conn, err error, subjects []string) error {
 	}
 	_, refused := conn.Violation(last)
 	for _, filter := range subjects {
-		if token.Matches(refused, filter) {
+		if names.Matches(refused, filter) {
 			return fmt.Errorf("%w: %w to %s; grant it %q, as fabric-node permissions does with --publish", err, errNotPermitted, refused, filter)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -56,7 +56,7 @@ type waitingEntry struct {
 // x and not a signal, because observers may not send signals.
 func waitingSubject(node *fabric.Node, to, from string) string {
 	subjects := wire.NewSubjects(node.Cluster(), node.Env(), string(node.PID()))
-	return strings.TrimSuffix(subjects.LaterAll(to), ">") + token.WritePID(from) + waitingSuffix
+	return strings.TrimSuffix(subjects.LaterAll(to), ">") + names.WritePID(from) + waitingSuffix
 }
 
 // Waiting returns the candidates that wait for the current leader, in the order in which they would take over, up to
@@ -129,7 +129,7 @@ func (e *Election) requestWaiting(ctx context.Context, leader string) ([]waiting
 
 // liveCandidates drops the entries whose lease has expired, because a leader does not notice when a guest crashes.
 func (e *Election) liveCandidates(ctx context.Context, entries []waitingEntry) ([]WaitingCandidate, error) {
-	entries = slices.DeleteFunc(entries, func(c waitingEntry) bool { return token.CheckPID(c.PID) != nil })
+	entries = slices.DeleteFunc(entries, func(c waitingEntry) bool { return names.CheckPID(c.PID) != nil })
 	waiting := make([]WaitingCandidate, len(entries))
 	err := kv.Each(ctx, len(entries), func(ctx context.Context, i int) error {
 		session, alive, err := lease.AliveAs(ctx, e.host.Session.Bucket(), entries[i].PID)
@@ -146,9 +146,9 @@ func (router *signalRouter) serveWaiting(node *fabric.Node) error {
 	conn := router.host.Messages
 	sub, err := conn.Subscribe(waitingSubject(node, router.pid, "*"), func(msg *nats.Msg) {
 		prefix := strings.TrimSuffix(msg.Subject, waitingSuffix)
-		from := token.ShowPID(prefix[strings.LastIndexByte(prefix, '.')+1:])
+		from := names.ShowPID(prefix[strings.LastIndexByte(prefix, '.')+1:])
 		var m waitingMsg
-		if json.Unmarshal(msg.Data, &m) != nil || token.CheckPID(from) != nil || token.Check("id", m.ID) != nil {
+		if json.Unmarshal(msg.Data, &m) != nil || names.CheckPID(from) != nil || names.Check("id", m.ID) != nil {
 			return
 		}
 		var leads bool

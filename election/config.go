@@ -7,7 +7,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // Config configures a node's participation in an election. Only Name is required.
@@ -113,7 +113,7 @@ const (
 )
 
 func (c Config) withDefaults(lease time.Duration) (Config, error) {
-	if err := token.Check("election", c.Name); err != nil {
+	if err := names.Check("election", c.Name); err != nil {
 		return c, err
 	}
 	if c.Grace < 0 || c.Grace >= lease/2 {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // Errors that callers branch on with errors.Is.
@@ -73,7 +73,7 @@ var (
 //	Field  string // what the name was for
 //	Name   string // the name as given
 //	Reason string
-type NameError = token.Error
+type NameError = names.Error
 
 // A ConfigError says which field of a Config cannot be used, and why. It wraps
 // [ErrConfig].

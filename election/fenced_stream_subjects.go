@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // Callers may not set these headers. The first kind is the publisher's own guard, and a rollup would remove
@@ -73,11 +73,11 @@ func (p *StreamPublisher) checkStreamGone(ctx context.Context, n int, subject st
 
 // checkSubject returns an error unless subject has no wildcards and matches one of filters.
 func checkSubject(subject string, filters []string) error {
-	if !token.Literal(subject) {
+	if !names.Literal(subject) {
 		return &ConfigError{"subject", fmt.Sprintf("%q is not a literal subject", subject)}
 	}
 	for _, f := range filters {
-		if token.Matches(subject, f) {
+		if names.Matches(subject, f) {
 			return nil
 		}
 	}

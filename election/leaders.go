@@ -65,7 +65,8 @@ func List(ctx context.Context, node *fabric.Node) ([]Listed, error) {
 	}
 	all := make([]Listed, len(claims))
 	for i, c := range claims {
-		all[i] = Listed{strings.TrimPrefix(c.Key, bucketkey.Election("")), leaderOf(c.Holder), c.Term, c.Foreign}
+		name, _ := bucketkey.ElectionOf(c.Key)
+		all[i] = Listed{name, leaderOf(c.Holder), c.Term, c.Foreign}
 	}
 	slices.SortFunc(all, func(a, b Listed) int { return strings.Compare(a.Name, b.Name) })
 	return all, nil

@@ -8,7 +8,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // MaxState is the largest value that [Term.Put] accepts, in bytes.
@@ -29,7 +29,7 @@ const MaxState = lease.MaxEntry
 // error may wrap both ErrFenced and ErrUnknown: the term is over, and the value may have been stored as its
 // last.
 func (t *Term) Put(ctx context.Context, key string, value []byte) error {
-	if err := token.Check("key", key); err != nil {
+	if err := names.Check("key", key); err != nil {
 		return err
 	}
 	if len(value) > MaxState {
@@ -43,7 +43,7 @@ func (t *Term) Put(ctx context.Context, key string, value []byte) error {
 // earlier leader can change the key. The error wraps [ErrFenced] if a later leader has used the key, or if
 // the claim was released.
 func (t *Term) Get(ctx context.Context, key string) ([]byte, error) {
-	if err := token.Check("key", key); err != nil {
+	if err := names.Check("key", key); err != nil {
 		return nil, err
 	}
 	value, err := t.grant.Get(ctx, bucketkey.ElectionValue(t.e.cfg.Name, key))

@@ -13,7 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/address"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // Defaults of [Config] and [Inbox].
@@ -317,17 +317,17 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	if err := token.CheckSpace("cluster", c.Cluster); err != nil {
+	if err := names.CheckSpace("cluster", c.Cluster); err != nil {
 		return c, err
 	}
-	if err := token.CheckSpace("environment", c.Env); err != nil {
+	if err := names.CheckSpace("environment", c.Env); err != nil {
 		return c, err
 	}
-	if err := token.CheckPID(string(c.PID)); err != nil {
+	if err := names.CheckPID(string(c.PID)); err != nil {
 		return c, err
 	}
 	if c.Domain != "" {
-		if err := token.Check("domain", c.Domain); err != nil {
+		if err := names.Check("domain", c.Domain); err != nil {
 			return c, err
 		}
 	}

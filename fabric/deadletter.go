@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/mail"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -192,7 +192,7 @@ func (n *Node) Mail(ctx context.Context) ([]MailCount, error) {
 	for _, m := range all {
 		counts = append(counts, *m)
 	}
-	order := token.Order(func(yield func(string) bool) {
+	order := names.Order(func(yield func(string) bool) {
 		for pid := range all {
 			if !yield(string(pid)) {
 				return

@@ -4,7 +4,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -27,7 +27,7 @@ func defaultPID() PID {
 func generatePID(host string) PID {
 	label, _, _ := strings.Cut(host, ".")
 	label = label[:min(len(label), maxPIDHostLen)]
-	if token.CheckPID(label) != nil {
+	if names.CheckPID(label) != nil {
 		label = "node"
 	}
 	return PID(label + "-" + wire.Random(pidRandomLen))

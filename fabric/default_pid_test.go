@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 func TestDefaultPIDNamesTheHost(t *testing.T) {
@@ -13,7 +13,7 @@ func TestDefaultPIDNamesTheHost(t *testing.T) {
 		"": "node-", ".local": "node-", "Zoë's laptop": "node-", "a*>": "node-",
 	} {
 		pid := generatePID(host)
-		if !strings.HasPrefix(string(pid), want) || len(pid) != len(want)+pidRandomLen || token.CheckPID(string(pid)) != nil || pid == generatePID(host) {
+		if !strings.HasPrefix(string(pid), want) || len(pid) != len(want)+pidRandomLen || names.CheckPID(string(pid)) != nil || pid == generatePID(host) {
 			t.Errorf("on host %q, the PID is %q; want a valid one that begins with %q and differs each time", host, pid, want)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/micro"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -27,7 +27,7 @@ const (
 // microName returns the service name that all nodes of a fabric share. microID returns the ID of one
 // node.
 func microName(cluster string) string { return "fab-" + cluster }
-func microID(c Config) string         { return token.WriteSpace(c.Env, "") + token.WritePID(string(c.PID)) }
+func microID(c Config) string         { return names.WriteSpace(c.Env, "") + names.WritePID(string(c.PID)) }
 
 // microTopics returns the three subjects on which a node receives one verb: for all services, for the nodes
 // of its fabric, and for its own ID.

@@ -9,8 +9,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/roster"
-	"github.com/natsfabric/natsfabric/internal/token"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -151,19 +151,19 @@ func (c Config) PermissionsTemplate(s Scope) (Permissions, error) {
 // the name of a user that is signed under a scoped key. Otherwise it returns a [*NameError]. It refuses PIDs
 // with dots, such as host names: see [Config].PID and [UserName].
 func CheckPID(pid PID) error {
-	if err := token.Check("pid", string(pid)); err != nil {
+	if err := names.Check("pid", string(pid)); err != nil {
 		return err
 	}
-	return token.CheckPID(string(pid))
+	return names.CheckPID(string(pid))
 }
 
 // UserName returns the name that the user of a process must have if it is signed under a scoped key with
 // the permissions of [Config.PermissionsTemplate]: the PID, with '=' for each dot.
 func UserName(pid PID) (string, error) {
-	if err := token.CheckPID(string(pid)); err != nil {
+	if err := names.CheckPID(string(pid)); err != nil {
 		return "", err
 	}
-	return token.WritePID(string(pid)), nil
+	return names.WritePID(string(pid)), nil
 }
 
 // InboxPrefix returns the prefix of the subjects on which a node receives the server's replies. Pass it to
@@ -191,7 +191,7 @@ func permissionsOf(c Config, s Scope) (p Permissions, err error) {
 			continue
 		}
 		for _, name := range *l.names {
-			if err := token.Check(l.field, name); err != nil {
+			if err := names.Check(l.field, name); err != nil {
 				return p, err
 			}
 		}

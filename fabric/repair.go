@@ -12,8 +12,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/mail"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/pause"
-	"github.com/natsfabric/natsfabric/internal/token"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -41,7 +41,7 @@ type adminConn struct {
 func withAdminConn(ctx context.Context, cfg Config, what string, pids []PID, work func(adminConn) error) error {
 	cfg, err := cfg.complete()
 	for _, pid := range pids {
-		err = cmp.Or(err, token.CheckPID(string(pid)))
+		err = cmp.Or(err, names.CheckPID(string(pid)))
 	}
 	if err != nil {
 		return err

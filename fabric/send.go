@@ -11,8 +11,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/call"
 	"github.com/natsfabric/natsfabric/internal/conn"
 	"github.com/natsfabric/natsfabric/internal/mail"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/publish"
-	"github.com/natsfabric/natsfabric/internal/token"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -279,7 +279,7 @@ func (s *outbound) postMail(ctx context.Context, d *publish.Dest, chosen bool, o
 		known[string(pid)] = true
 	}
 	for _, name := range owners {
-		if !known[name] && token.CheckPID(name) == nil {
+		if !known[name] && names.CheckPID(name) == nil {
 			to = append(to, name)
 			known[name] = true
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/conn"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -187,17 +187,17 @@ func (tr *Traffic) parseSubjects(s wire.Subjects, rest, reply string) (t wire.Ta
 	case class == wire.ClassCast && !two:
 		tr.To, from = Everyone, first
 	case class == wire.ClassPeer && two:
-		at, from = token.ShowPID(first), second
+		at, from = names.ShowPID(first), second
 		tr.To = PID(at)
 	case class == wire.ClassTopic && two:
 		tr.To, tr.Name, from = Everyone, first, second
 	case (class == wire.ClassQueue || class == wire.ClassSignal) && two:
-		tr.Name, from = token.ShowPID(first), second
+		tr.Name, from = names.ShowPID(first), second
 	case class == wire.ClassReply && two:
 		var end string
 		from, end, _ = strings.Cut(second, ".")
-		_, known := token.ReadPID(from)
-		tr.To, tr.From = PID(token.ShowPID(first)), PID(token.ShowPID(from))
+		_, known := names.ReadPID(from)
+		tr.To, tr.From = PID(names.ShowPID(first)), PID(names.ShowPID(from))
 		if end == wire.ReplyParts {
 			end, _ = s.CutReply(reply, string(tr.From), string(tr.To))
 		}
@@ -208,11 +208,11 @@ func (tr *Traffic) parseSubjects(s wire.Subjects, rest, reply string) (t wire.Ta
 	default:
 		return wire.Tag{}, "its subject has no place in the fabric"
 	}
-	tr.From = PID(token.ShowPID(from))
-	if _, known := token.ReadPID(from); !known {
+	tr.From = PID(names.ShowPID(from))
+	if _, known := names.ReadPID(from); !known {
 		return wire.Tag{}, "its subject names no sender"
 	}
-	if class := tr.Class + "."; (class == wire.ClassTopic || class == wire.ClassQueue) && token.Check("name", first) != nil {
+	if class := tr.Class + "."; (class == wire.ClassTopic || class == wire.ClassQueue) && names.Check("name", first) != nil {
 		return wire.Tag{}, "its subject names no topic or service"
 	}
 	if class := tr.Class + "."; tr.From == External && (class == wire.ClassPeer || class == wire.ClassQueue) {

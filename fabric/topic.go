@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/conn"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // A Topic is a topic that a node has joined. See [Node.JoinTopic].
@@ -43,7 +43,7 @@ func (t *Topic) Name() string { return t.name }
 // returns the error of ctx, or times out after [DefaultRequestTimeout] if ctx has no deadline.
 func (n *Node) JoinTopic(ctx context.Context, name string) (*Topic, error) {
 	tp := n.transport
-	err := token.Check("topic", name)
+	err := names.Check("topic", name)
 	if err == nil {
 		err = tp.checkCanSubscribe(ctx)
 	}
@@ -73,7 +73,7 @@ func (n *Node) JoinTopic(ctx context.Context, name string) (*Topic, error) {
 // request to all nodes that have joined a topic.
 func (n *Node) Publish(ctx context.Context, topic string, data []byte) error {
 	if topic == "" {
-		return fmt.Errorf("publish: %w", token.Check("topic", topic))
+		return fmt.Errorf("publish: %w", names.Check("topic", topic))
 	}
 	return n.transport.outbound.sendMsg(ctx, &Message{Topic: topic, Data: data})
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/mail"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -77,7 +77,7 @@ func (c Config) newReader() (*reader, error) {
 	}
 	c.Env = cmp.Or(c.Env, fabric.DefaultEnv)
 	c.PID = cmp.Or(c.PID, "status")
-	if err := cmp.Or(token.CheckSpace("cluster", c.Cluster), token.CheckSpace("environment", c.Env), token.CheckPID(string(c.PID))); err != nil {
+	if err := cmp.Or(names.CheckSpace("cluster", c.Cluster), names.CheckSpace("environment", c.Env), names.CheckPID(string(c.PID))); err != nil {
 		return nil, errors.Join(ErrConfig, err)
 	}
 	r := &reader{cfg: c, messages: c.Conn, subjects: wire.NewSubjects(c.Cluster, c.Env, string(c.PID))}

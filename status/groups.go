@@ -19,7 +19,7 @@ const standingAway = "away"
 // addGroups adds the balance groups to f, and to each member its holdings.
 func (s *snapshot) addGroups(f *Fabric) {
 	for _, v := range s.groups {
-		name := strings.TrimPrefix(v.Key, groupViewPrefix)
+		name := groupName(v)
 		if !slices.ContainsFunc(v.Members, func(m *roster.Member) bool { return s.isGroupMember(v, m) }) {
 			f.Groups = append(f.Groups, s.emptyGroup(name, v))
 			continue

@@ -14,8 +14,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/pause"
-	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 // ErrNoHistory means that the fabric has no recorder, or that recording began after the requested time.
@@ -126,7 +126,7 @@ func (r *reader) loadStateAt(ctx context.Context, moment time.Time) (*historyBui
 		keys[bucketkey.PIDClaim(m.PID)] = true
 	}
 	for _, t := range b.terms {
-		if t.ended.IsZero() && token.CheckPID(t.claim.PID) == nil {
+		if t.ended.IsZero() && names.CheckPID(t.claim.PID) == nil {
 			keys[bucketkey.PIDClaim(t.claim.PID)], working[t.claim.Inc] = true, t.claim.Job != nil
 		}
 	}
@@ -319,7 +319,7 @@ func (r *reader) loadDepartedClaims(ctx context.Context, s *snapshot) error {
 	}
 	var keys []string
 	for _, d := range s.members.Gone {
-		if token.CheckPID(d.PID) == nil {
+		if names.CheckPID(d.PID) == nil {
 			keys = append(keys, bucketkey.PIDClaim(d.PID))
 		}
 	}

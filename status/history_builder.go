@@ -69,8 +69,6 @@ func (b *historyBuilder) apply(p kv.Past) {
 		p.Stored = newest(p.Stored, b.lastDelayed)
 		b.lastDelayed = p.Stored
 	}
-	group, isGroup := strings.CutPrefix(p.Key, groupViewPrefix)
-	election, isElection := bucketkey.ElectionOf(p.Key)
 	var events []Event
 	switch {
 	case p.Value == nil:
@@ -78,9 +76,11 @@ func (b *historyBuilder) apply(p kv.Past) {
 		events = b.applyOpenRecord(p)
 	case p.Key == bucketkey.View(bucketkey.MembersRoster):
 		b.applyMemberView(p)
-	case isGroup:
+	case bucketkey.IsGroupView(p.Key):
+		group, _ := bucketkey.GroupOf(p.Key)
 		events = b.applyGroupView(group, p)
-	case isElection:
+	case bucketkey.IsElection(p.Key):
+		election, _ := bucketkey.ElectionOf(p.Key)
 		b.applyClaim(election, p)
 	case bucketkey.IsPIDClaim(p.Key):
 		b.applyPIDRecord(p)

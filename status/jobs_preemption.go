@@ -9,7 +9,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // A PreemptionLoop describes a candidate with election.Config.Preempt that repeatedly takes over an [Election] and then
@@ -38,7 +38,7 @@ func (s *snapshot) addPreemptionLoops(f *Fabric) {
 	for _, entry := range s.preemptions {
 		value, err := lease.ValueOf(entry)
 		record, ok := electionrecord.ParsePreemption(value)
-		if err != nil || !ok || record.ShortTerms < minShortTerms || token.CheckPID(record.PID) != nil {
+		if err != nil || !ok || record.ShortTerms < minShortTerms || names.CheckPID(record.PID) != nil {
 			continue
 		}
 		name, _ := bucketkey.ElectionOf(entry.Key)
@@ -54,7 +54,7 @@ func (s *snapshot) addPreemptionLoops(f *Fabric) {
 
 func (f *Fabric) checkPreemptionLoops() {
 	for _, e := range f.Elections {
-		if loop := e.PreemptionLoop; loop != nil && token.Check("election", e.Name) == nil {
+		if loop := e.PreemptionLoop; loop != nil && names.Check("election", e.Name) == nil {
 			p := Problem{Severity: Warning, Election: e.Name}
 			p.Fix = "fix its program, then hand over without waiting: " + f.command("election transfer %s", e.Name)
 			f.addProblem(CodePreemptionLoop, p, f.command("history %s", e.Name),

@@ -4,7 +4,7 @@ import (
 	"regexp"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // exitCodeFailure matches the failures that are safe to print in a problem. Any other is the text of a program's error.
@@ -14,7 +14,7 @@ var exitCodeFailure = regexp.MustCompile(`^exit code \d+$`)
 func (f *Fabric) checkJobs() {
 	for i := range f.Jobs {
 		j := &f.Jobs[i]
-		if token.Check("election", j.Name) != nil {
+		if names.Check("election", j.Name) != nil {
 			continue
 		}
 		f.checkLastRun(j)
@@ -57,7 +57,7 @@ func (f *Fabric) checkLastRun(j *Job) {
 	fix := "fix the cause, then rerun the job: " + f.command("job run %s", j.Name)
 	if j.Result == JobFailed {
 		log := "its log"
-		if j.By != j.Host && token.CheckPID(j.By) == nil {
+		if j.By != j.Host && names.CheckPID(j.By) == nil {
 			log = "the log of " + j.By
 		}
 		fix = "read " + log + onHost(j.Host) + ", " + fix

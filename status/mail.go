@@ -9,7 +9,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/mail"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // mailCounts describes the durable messages of a fabric.
@@ -71,7 +71,7 @@ func (l *mailCounts) addTo(f *Fabric) {
 		}
 		boxes[pid].Waiting = n
 	}
-	for _, pid := range slices.SortedFunc(maps.Keys(boxes), token.Order(maps.Keys(boxes))) {
+	for _, pid := range slices.SortedFunc(maps.Keys(boxes), names.Order(maps.Keys(boxes))) {
 		f.Mail = append(f.Mail, *boxes[pid])
 		if m := f.Member(fabric.PID(pid)); m != nil {
 			m.Mail = boxes[pid].Waiting

@@ -8,7 +8,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 const (
@@ -110,7 +110,7 @@ func (f *Fabric) checkDepartures(stalled bool) {
 // onHost returns " on HOST" for use in a sentence. It omits a host name that is not a valid PID, because a
 // problem must be safe to print.
 func onHost(host string) string {
-	if token.CheckPID(host) != nil {
+	if names.CheckPID(host) != nil {
 		return ""
 	}
 	return " on " + host

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -218,7 +217,7 @@ func (r *reader) readGroupMembership(ctx context.Context, s *snapshot) error {
 		if s.coordinated(v) {
 			continue
 		}
-		entries, err := r.bucket.List(ctx, bucketkey.GroupMember(strings.TrimPrefix(v.Key, groupViewPrefix), "*"))
+		entries, err := r.bucket.List(ctx, bucketkey.GroupMember(groupName(v), "*"))
 		if err != nil {
 			return err
 		}

@@ -30,7 +30,7 @@ type lifetime struct {
 func (s *snapshot) groupsByInc() map[uint64]string {
 	names := map[uint64][]string{}
 	for _, v := range s.groups {
-		name := strings.TrimPrefix(v.Key, groupViewPrefix)
+		name := groupName(v)
 		for _, m := range v.Members {
 			names[m.Inc] = append(names[m.Inc], name)
 		}

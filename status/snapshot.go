@@ -11,8 +11,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/roster"
-	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 // A snapshot holds the records that were read from the bucket at nearly the same moment. Its method build
@@ -58,8 +58,11 @@ type electionRecord struct {
 	foreign bool
 }
 
-// groupViewPrefix is the prefix of the keys of balance groups' views.
-var groupViewPrefix = bucketkey.View(bucketkey.GroupRoster(""))
+// groupName returns the name of the balance group whose view v is.
+func groupName(v *roster.View) string {
+	name, _ := bucketkey.GroupOf(v.Key)
+	return name
+}
 
 // parse decodes the view of the members, the views of the groups, and the elections.
 func (s *snapshot) parse() (err error) {
@@ -69,7 +72,7 @@ func (s *snapshot) parse() (err error) {
 		case e.Key == bucketkey.View(bucketkey.MembersRoster):
 			s.members, err = roster.ParseView(e)
 			s.viewStored = e.Stored.UTC()
-		case strings.HasPrefix(e.Key, groupViewPrefix):
+		case bucketkey.IsGroupView(e.Key):
 			s.groups = append(s.groups, viewOf(e))
 			s.groupViewStored[e.Key] = e.Stored
 		}
@@ -80,7 +83,8 @@ func (s *snapshot) parse() (err error) {
 		if claim.Deleted && foreign == nil {
 			continue
 		}
-		s.electionRecords = append(s.electionRecords, electionRecord{strings.TrimPrefix(e.Key, bucketkey.Election("")), &s.elections[i], claim, foreign != nil})
+		name, _ := bucketkey.ElectionOf(e.Key)
+		s.electionRecords = append(s.electionRecords, electionRecord{name, &s.elections[i], claim, foreign != nil})
 	}
 	slices.SortFunc(s.electionRecords, func(a, b electionRecord) int { return strings.Compare(a.name, b.name) })
 	return err
@@ -105,7 +109,7 @@ func (s *snapshot) groupCoordinatorKeys() (keys []string) {
 
 // groupCoordinatorKey returns the key of the claim of a group's coordinator.
 func groupCoordinatorKey(group *roster.View) string {
-	return bucketkey.RosterClaim(strings.TrimPrefix(group.Key, bucketkey.View("")))
+	return bucketkey.RosterClaim(bucketkey.GroupRoster(groupName(group)))
 }
 
 // coordinated reports whether a group's view can be trusted, apart from members that are no longer alive.
@@ -115,7 +119,7 @@ func (s *snapshot) coordinated(group *roster.View) bool {
 
 // isGroupMember reports whether a member of a group's view is alive and has not left the group.
 func (s *snapshot) isGroupMember(group *roster.View, m *roster.Member) bool {
-	name := strings.TrimPrefix(group.Key, groupViewPrefix)
+	name := groupName(group)
 	return s.alive(m.PID, m.Inc) && (s.coordinated(group) || s.inGroup[bucketkey.GroupMember(name, m.PID)])
 }
 
@@ -130,7 +134,7 @@ func (s *snapshot) unlistedKeys() (keys []string) {
 	}
 	for _, v := range s.electionRecords {
 		r := v.claim
-		if m, here := s.members.Find(r.PID); !v.foreign && r.Held() && token.CheckPID(r.PID) == nil && !(here && m.Inc == r.Inc) {
+		if m, here := s.members.Find(r.PID); !v.foreign && r.Held() && names.CheckPID(r.PID) == nil && !(here && m.Inc == r.Inc) {
 			pids[r.PID] = true
 		}
 	}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // A memberLoss is what one member of a consumer group has reported about messages that were deleted unread.
@@ -30,7 +30,7 @@ func (r *reader) addLosses(ctx context.Context, f *Fabric) error {
 	for i := range f.Streams {
 		audit, dismissal, reset := entries[3*i], consumerecord.ParseDismissal(entries[3*i+1].Value), entries[3*i+2]
 		f.Streams[i].addLosses(consumerecord.ParseAudit(audit.Value), dismissal)
-		if r := consumerecord.ParseReset(reset.Value); r.ID != dismissal.ResetID && token.CheckPID(r.PID) == nil {
+		if r := consumerecord.ParseReset(reset.Value); r.ID != dismissal.ResetID && names.CheckPID(r.PID) == nil {
 			f.Streams[i].LastReset = &StreamReset{Sequence: r.Seq + 1, By: fabric.PID(r.PID), Time: reset.Stored.UTC(), Incomplete: r.Incomplete}
 		}
 	}

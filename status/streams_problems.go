@@ -9,7 +9,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 const (
@@ -169,7 +169,7 @@ func (s *Stream) describeStuck(k Stuck, now time.Time) string {
 	case exitCodeFailure.MatchString(k.Failure):
 		text += ", the last with " + k.Failure
 	}
-	if token.Check("key", k.Key) == nil {
+	if names.Check("key", k.Key) == nil {
 		text = "key " + k.Key + ", " + text
 	}
 	if s.StuckKeys > 1 {

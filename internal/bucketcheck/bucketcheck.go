@@ -22,7 +22,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -49,14 +49,14 @@ type Checker struct {
 
 // subject returns the subject on which from sends to the process to. from may be "*", and to may be [wire.Nobody].
 func (c Checker) subject(to, from string) string {
-	return strings.TrimSuffix(c.Subjects.LaterAll(to), ">") + token.WritePID(from) + ".bucket"
+	return strings.TrimSuffix(c.Subjects.LaterAll(to), ">") + names.WritePID(from) + ".bucket"
 }
 
 // sender returns the PID of the process that published on a subject that [Checker.subject] has built.
 func sender(subject string) (pid string, ok bool) {
 	subject = strings.TrimSuffix(subject, ".bucket")
-	pid = token.ShowPID(subject[strings.LastIndexByte(subject, '.')+1:])
-	return pid, token.CheckPID(pid) == nil
+	pid = names.ShowPID(subject[strings.LastIndexByte(subject, '.')+1:])
+	return pid, names.CheckPID(pid) == nil
 }
 
 // Request returns the subject on which this process sends its requests.

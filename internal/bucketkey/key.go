@@ -8,7 +8,7 @@ package bucketkey
 import (
 	"strconv"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 const (
@@ -49,10 +49,10 @@ const (
 const Open = "b"
 
 // PIDClaim returns the key of the record that says which process holds a PID.
-func PIDClaim(pid string) string { return prefixPIDClaim + token.WritePID(pid) }
+func PIDClaim(pid string) string { return prefixPIDClaim + names.WritePID(pid) }
 
 // Session returns the key of the record that the process with a PID renews.
-func Session(pid string) string { return prefixSession + token.WritePID(pid) }
+func Session(pid string) string { return prefixSession + names.WritePID(pid) }
 
 // Election returns the key of the claim to lead an election.
 func Election(name string) string { return prefixElection + name }
@@ -74,7 +74,7 @@ func View(roster string) string { return prefixView + roster }
 
 // GroupMember returns the key of a PID's request to be in a balance group.
 func GroupMember(group, pid string) string {
-	return prefixGroupMember + group + "." + token.WritePID(pid)
+	return prefixGroupMember + group + "." + names.WritePID(pid)
 }
 
 // Fence returns the key of the record whose revision is the fencing token of one index of a balance group.
@@ -84,7 +84,7 @@ func Fence(group, index string) string { return prefixFence + group + "." + inde
 func GroupValue(group, name string) string { return prefixGroupValue + group + "." + name }
 
 // Eviction returns the key of the record that keeps a drained PID out of a balance group.
-func Eviction(group, pid string) string { return prefixEviction + group + "." + token.WritePID(pid) }
+func Eviction(group, pid string) string { return prefixEviction + group + "." + names.WritePID(pid) }
 
 // Everybody is the owner of the reserved keys that every candidate may write. It is not a legal PID.
 const Everybody = "_"
@@ -93,14 +93,14 @@ const Everybody = "_"
 // permissions already allow writing them, so a new feature can use them without new permissions.
 func Reserved(owner string) string { return reserved(owner, ">") }
 
-func reserved(owner, name string) string { return prefixReserved + token.WritePID(owner) + "." + name }
+func reserved(owner, name string) string { return prefixReserved + names.WritePID(owner) + "." + name }
 
 // UncountedMail returns the key of the record of those deliveries of durable messages to a PID that do not
 // count as attempts.
 func UncountedMail(pid string) string { return reserved(pid, "mail") }
 
 // Lapse returns the key of the record of the last period in which a PID had no lease.
-func Lapse(pid string) string { return prefixReserved + token.WritePID(pid) + suffixLapse }
+func Lapse(pid string) string { return prefixReserved + names.WritePID(pid) + suffixLapse }
 
 // Action is the key of the last thing that an operator has done. It has the form of a [Lapse] key, because the
 // recorders of existing fabrics copy no other key that every candidate may write.
@@ -122,13 +122,13 @@ const LockSweep = prefixReserved + Everybody + ".lock-sweep"
 func LockRevocation(hash string) string { return reserved(Everybody, "lock-revoke."+hash) }
 
 // Silence returns the key of the record of how long a PID has not renewed its session.
-func Silence(pid string) string { return reserved(Everybody, "silence."+token.WritePID(pid)) }
+func Silence(pid string) string { return reserved(Everybody, "silence."+names.WritePID(pid)) }
 
 // Pages returns a pattern for the pages of long records that the PID writer stores.
-func Pages(writer string) string { return prefixPage + token.WritePID(writer) + ".>" }
+func Pages(writer string) string { return prefixPage + names.WritePID(writer) + ".>" }
 
 // Trial returns a scratch key with which writer tests whether it may write pages, and whether a guard holds.
-func Trial(writer string) string { return prefixPage + token.WritePID(writer) + ".0" }
+func Trial(writer string) string { return prefixPage + names.WritePID(writer) + ".0" }
 
 // A PageSet names the pages of one write of a long record.
 type PageSet struct {

@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // IsClaim reports whether key is that of a claim: to a PID, to an election or to coordinate a roster.
@@ -25,6 +25,9 @@ func IsSession(key string) bool { return strings.HasPrefix(key, prefixSession) }
 // IsView reports whether [View] has built key.
 func IsView(key string) bool { return strings.HasPrefix(key, prefixView) }
 
+// IsGroupView reports whether key is that of a balance group's view.
+func IsGroupView(key string) bool { return strings.HasPrefix(key, prefixView+prefixGroupRoster) }
+
 // IsGroupValue reports whether [GroupValue] has built key.
 func IsGroupValue(key string) bool { return strings.HasPrefix(key, prefixGroupValue) }
 
@@ -37,7 +40,7 @@ func IsLapse(key string) bool {
 func IsPage(key string) bool { return strings.HasPrefix(key, prefixPage) }
 
 // PIDOf returns the PID in the key of a session, a PID's claim, a group member or an eviction.
-func PIDOf(key string) string { return token.ShowPID(key[strings.LastIndexByte(key, '.')+1:]) }
+func PIDOf(key string) string { return names.ShowPID(key[strings.LastIndexByte(key, '.')+1:]) }
 
 // ElectionOf returns the name of the election in the key of its claim, or of one of its values.
 func ElectionOf(key string) (election string, ok bool) {
@@ -48,14 +51,6 @@ func ElectionOf(key string) (election string, ok bool) {
 	return strings.CutPrefix(key, prefixElection)
 }
 
-// RosterOf returns the name of the roster in the key of its view or its claim.
-func RosterOf(key string) (roster string, ok bool) {
-	if roster, ok = strings.CutPrefix(key, prefixView); ok {
-		return roster, true
-	}
-	return strings.CutPrefix(key, prefixRosterClaim)
-}
-
 // GroupOfRoster returns the balance group that has this roster. ok is false for [MembersRoster].
 func GroupOfRoster(roster string) (group string, ok bool) {
 	return strings.CutPrefix(roster, prefixGroupRoster)
@@ -63,11 +58,10 @@ func GroupOfRoster(roster string) (group string, ok bool) {
 
 // GroupOf returns the balance group in the key of its view, or of the claim to coordinate it.
 func GroupOf(key string) (group string, ok bool) {
-	roster, ok := RosterOf(key)
-	if !ok {
-		return "", false
+	if group, ok = strings.CutPrefix(key, prefixView+prefixGroupRoster); ok {
+		return group, true
 	}
-	return GroupOfRoster(roster)
+	return strings.CutPrefix(key, prefixRosterClaim+prefixGroupRoster)
 }
 
 // SplitGroupValue returns the arguments from which [GroupValue] has built key.

@@ -22,7 +22,7 @@ import (
 	"strings"
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 const (
@@ -67,8 +67,7 @@ func PartitionOfKey(group, key string) (part int, ok bool) {
 // GroupOfKey returns the group whose start record or cursor key would be. Any balance group may have a value with such a
 // name, so only [ParseGroup] can tell whether it is a consumer group.
 func GroupOfKey(key string) (group string, ok bool) {
-	tokens := strings.Split(key, ".")
-	group = tokens[max(len(tokens)-2, 0)]
+	group, _, _ = bucketkey.SplitGroupValue(key)
 	_, isCursor := PartitionOfKey(group, key)
-	return group, (isCursor || key == StartKey(group)) && token.Check("group", group) == nil
+	return group, (isCursor || key == StartKey(group)) && names.Check("group", group) == nil
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // A Report is what a member of a group of package consume says about its partitions. Package status shows it. No
@@ -79,6 +79,6 @@ type Stuck struct {
 // ParseReport decodes an entry of the bucket. ok is false unless it is a report that is stored under its own key. Permissions
 // tie the key to a PID, so a process cannot report in the name of another.
 func ParseReport(e kv.Entry) (r Report, ok bool) {
-	ok = json.Unmarshal(e.Value, &r) == nil && e.Key == ReportKey(r.PID, r.Group) && token.Check("group", r.Group) == nil
+	ok = json.Unmarshal(e.Value, &r) == nil && e.Key == ReportKey(r.PID, r.Group) && names.Check("group", r.Group) == nil
 	return r, ok
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 const (
@@ -41,7 +41,7 @@ type FollowerRecord struct {
 
 // ParseFollower returns the record in e. It reports false if e is empty or was not written by a follower.
 func ParseFollower(e kv.Entry) (r FollowerRecord, ok bool) {
-	ok = json.Unmarshal(e.Value, &r) == nil && token.CheckPID(r.PID) == nil && r.Key == e.Key && r.Key == bucketkey.JobFollower(r.PID, r.Job)
+	ok = json.Unmarshal(e.Value, &r) == nil && names.CheckPID(r.PID) == nil && r.Key == e.Key && r.Key == bucketkey.JobFollower(r.PID, r.Job)
 	return r, ok
 }
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/nats-io/nuid"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // A limit is what fabric-node lead --at-most enforces: how many commands run at a time under one name. Each of its slots
@@ -60,7 +60,7 @@ func ParseLimitMeta(meta map[string]string) (name string, atMost int, ok bool) {
 // package status that the process runs one command, and is not expected to come back.
 func LimitCallerPID(name string) string {
 	random := nuid.New().Next()[:randomLen]
-	return name[:min(len(name), token.MaxLen-len(callInfix)-len(random))] + callInfix + random
+	return name[:min(len(name), names.MaxLen-len(callInfix)-len(random))] + callInfix + random
 }
 
 // ParseLimitCallerPID returns the name that [LimitCallerPID] was called with, if pid comes from there. A long name is truncated.
@@ -76,5 +76,5 @@ func splitNumber(text, sep string) (name string, number int, ok bool) {
 		return "", 0, false
 	}
 	number, err := strconv.Atoi(text[i+len(sep):])
-	return text[:i], number, err == nil && number >= 1 && number <= MaxSlots && token.Check("election", text[:i]) == nil
+	return text[:i], number, err == nil && number >= 1 && number <= MaxSlots && names.Check("election", text[:i]) == nil
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // The server lists up to 100,000 keys in one reply, and a request cannot ask for fewer. Clients and routes accept a
@@ -26,7 +26,7 @@ const (
 	// infoOverhead is the space that a reply needs for the stream's settings and state.
 	infoOverhead = 4 << 10
 	// maxKeyTail is the longest text that ">" matches in a key of the fabric.
-	maxKeyTail = 6 * token.MaxLen
+	maxKeyTail = 6 * names.MaxLen
 	// scanRanges is into how many ranges of revisions a scan is divided, so that it can read them in parallel.
 	scanRanges = 8 * maxParallel
 	// maxScanPasses limits how often a scan follows keys that were rewritten while it ran.
@@ -81,7 +81,7 @@ func (b *Bucket) keys(ctx context.Context, pattern string) (l listing, err error
 		return listing{}, fmt.Errorf("list %s: %w", pattern, err)
 	}
 	if !bucketkey.IsPage(pattern) {
-		l.keys = slices.DeleteFunc(l.keys, isPage)
+		l.keys = slices.DeleteFunc(l.keys, bucketkey.IsPage)
 	}
 	return l, nil
 }
@@ -96,7 +96,7 @@ func (b *Bucket) isLocal() bool {
 // listFits reports whether a list of n keys that match pattern fits into one reply, even if all names have the
 // greatest length. An eighth of max_payload is left for keys that are created before the list is requested.
 func (b *Bucket) listFits(pattern string, n int) bool {
-	perKey := len(`"$KV..":1,`) + len(b.cfg.Name) + len(pattern) + token.MaxLen*strings.Count(pattern, "*") + maxKeyTail*strings.Count(pattern, ">")
+	perKey := len(`"$KV..":1,`) + len(b.cfg.Name) + len(pattern) + names.MaxLen*strings.Count(pattern, "*") + maxKeyTail*strings.Count(pattern, ">")
 	return int64(infoOverhead+n*perKey) <= b.nc.MaxPayload()*7/8
 }
 

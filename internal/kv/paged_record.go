@@ -15,8 +15,8 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/pause"
-	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 // A record that would take more than 4096 bytes on the server is split into pages, because with a full disk
@@ -91,7 +91,7 @@ func (b *Bucket) splitIntoPages(ctx context.Context, w Write) *pageSet {
 		return nil
 	}
 	s := &pageSet{
-		writer: token.WritePID(b.cfg.PID), id: nuid.Next(), count: maxPages, sum: crc32.Checksum(w.Value, castagnoli),
+		writer: names.WritePID(b.cfg.PID), id: nuid.Next(), count: maxPages, sum: crc32.Checksum(w.Value, castagnoli),
 		key: w.Key, guard: cmp.Or(w.GuardKey, w.Key), guardRev: w.GuardRev, startedAt: time.Now().Round(0), parts: [][]byte{nil},
 	}
 	first, each := spaceLeft(b.message(w, s)), spaceLeft(b.pageMessage(s, maxPages, nil))

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // The JetStream API requests. In a subject, they stand between the API prefix and the stream's name.
@@ -22,13 +22,13 @@ const (
 const prefixName = "fab_"
 
 // Name returns the bucket's name.
-func Name(cluster, env string) string { return prefixName + token.WriteSpace(cluster, env) }
+func Name(cluster, env string) string { return prefixName + names.WriteSpace(cluster, env) }
 
 // SpaceOf returns the cluster and the environment of the fabric whose bucket is stream. ok is false if the
 // stream is not the bucket of a fabric.
 func SpaceOf(stream string) (cluster, env string, ok bool) {
 	if name, bucket := strings.CutPrefix(stream, StreamOf(prefixName)); bucket {
-		return token.ReadSpace(name)
+		return names.ReadSpace(name)
 	}
 	return "", "", false
 }
@@ -114,7 +114,7 @@ type MailNeeds struct {
 func MailNeedsOf(bucket, domain, pid string) MailNeeds {
 	api, _ := subjects(bucket, domain)
 	stream, dead := bucket+"_mail", bucket+"_dead"
-	consumer := stream + ".mb-" + token.WritePID(pid)
+	consumer := stream + ".mb-" + names.WritePID(pid)
 	fetch := api + verbNext + consumer
 	return MailNeeds{
 		Send: []string{api + verbInfo + stream, api + verbInfo + dead, api + "CONSUMER.NAMES." + stream},

@@ -6,8 +6,8 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/pause"
-	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 // The records in this file are only for the history. They grant and revoke nothing.
@@ -32,7 +32,7 @@ type LapseRecord struct {
 // ParseLapse parses a LapseRecord.
 func ParseLapse(e kv.Entry) (r LapseRecord, err error) {
 	err = parse(e, &r)
-	if err == nil && (r.Key != e.Key || token.CheckPID(r.PID) != nil || e.Key != bucketkey.Lapse(r.PID) || r.From.IsZero() || r.To.Before(r.From)) {
+	if err == nil && (r.Key != e.Key || names.CheckPID(r.PID) != nil || e.Key != bucketkey.Lapse(r.PID) || r.From.IsZero() || r.To.Before(r.From)) {
 		err = &ForeignError{Key: e.Key}
 	}
 	return r, err

@@ -15,7 +15,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // MaxEntries limits the entries of one record, so that it stays far below [kv.MaxRecord].
@@ -112,7 +112,7 @@ func Parse(e kv.Entry) (r Record, err error) {
 func (r Record) valid() bool {
 	holders := len(r.Holders())
 	for i, e := range r.Entries {
-		if token.CheckPID(e.PID) != nil || e.Inc == 0 || e.Limit < 1 || e.Slot > e.Limit || i >= holders && e.Slot != 0 {
+		if names.CheckPID(e.PID) != nil || e.Inc == 0 || e.Limit < 1 || e.Slot > e.Limit || i >= holders && e.Slot != 0 {
 			return false
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -30,7 +30,7 @@ func (s *Sender) Resend(ctx context.Context, d Dead) error {
 	switch {
 	case d.Cut > 0:
 		return fmt.Errorf("%w: its data was truncated", ErrNotRetryable)
-	case token.CheckPID(d.To) != nil, !external && (token.CheckPID(d.From) != nil || d.Tag.Kind != wire.KindMail):
+	case names.CheckPID(d.To) != nil, !external && (names.CheckPID(d.From) != nil || d.Tag.Kind != wire.KindMail):
 		return fmt.Errorf("%w: it is not a valid message", ErrNotRetryable)
 	}
 	header := nats.Header{}
@@ -39,8 +39,8 @@ func (s *Sender) Resend(ctx context.Context, d Dead) error {
 	// A new ID, because the server and the receiver may still remember the old one, and drop the message.
 	id := d.Tag
 	id.Kind, id.Secret = wire.KindMail, wire.Random(wire.SecretLen)
-	header.Set(wire.HeaderID, string(id.Append([]byte(token.WritePID(d.From)+"."))))
-	subject := strings.TrimSuffix(s.Subjects.MailTo(d.To), "*") + token.WritePID(d.From)
+	header.Set(wire.HeaderID, string(id.Append([]byte(names.WritePID(d.From)+"."))))
+	subject := strings.TrimSuffix(s.Subjects.MailTo(d.To), "*") + names.WritePID(d.From)
 	m := nats.Msg{Subject: subject, Header: header, Data: d.Data}
 	err := s.store(ctx, &pendingWrite{Msg: m, stream: s.stream, to: d.To, id: s.ids.Add(1)})
 	if denied := s.Store.cfg.Denied(subject); err != nil && denied != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // boxPrefix is the prefix of the consumer names of mailboxes.
@@ -29,7 +29,7 @@ type Box struct {
 }
 
 // Name returns the name of the consumer.
-func (b Box) Name() string { return boxPrefix + token.WritePID(b.PID) }
+func (b Box) Name() string { return boxPrefix + names.WritePID(b.PID) }
 
 func (b Box) config() jetstream.ConsumerConfig {
 	return jetstream.ConsumerConfig{
@@ -180,13 +180,13 @@ func (s *Store) Owners(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	var pids []string
-	names := mail.ConsumerNames(ctx) // reads page by page
-	for name := range names.Name() {
+	consumers := mail.ConsumerNames(ctx) // reads page by page
+	for name := range consumers.Name() {
 		if pid, ok := strings.CutPrefix(name, boxPrefix); ok {
-			pids = append(pids, token.ShowPID(pid))
+			pids = append(pids, names.ShowPID(pid))
 		}
 	}
-	if err := s.explainDenied("CONSUMER.NAMES."+s.mailName(), names.Err()); err != nil {
+	if err := s.explainDenied("CONSUMER.NAMES."+s.mailName(), consumers.Err()); err != nil {
 		return nil, fmt.Errorf("list mailboxes: %w", classify(err))
 	}
 	return pids, nil
@@ -215,13 +215,13 @@ func (s *Store) infoWithSubjects(ctx context.Context, mail jetstream.Stream) (*j
 	if err != nil {
 		return nil, err
 	}
-	perSubject := uint64(len(s.cfg.Mail) + 2*token.MaxLen + len(`"":1000000,`))
+	perSubject := uint64(len(s.cfg.Mail) + 2*names.MaxLen + len(`"":1000000,`))
 	if info.State.NumSubjects*perSubject+replyOverhead <= uint64(s.nc.MaxPayload()) {
 		return mail.Info(ctx, jetstream.WithSubjectFilter(s.cfg.Mail))
 	}
 	subjects, fewest := map[string]uint64{}, info.State.NumSubjects
-	names := mail.ConsumerNames(ctx)
-	for name := range names.Name() { // read to the end even after an error, so that the goroutine of nats.go exits
+	consumers := mail.ConsumerNames(ctx)
+	for name := range consumers.Name() { // read to the end even after an error, so that the goroutine of nats.go exits
 		pid, isMailbox := strings.CutPrefix(name, boxPrefix)
 		if !isMailbox || err != nil {
 			continue
@@ -232,7 +232,7 @@ func (s *Store) infoWithSubjects(ctx context.Context, mail jetstream.Stream) (*j
 			fewest = min(fewest, info.State.NumSubjects)
 		}
 	}
-	if err := cmp.Or(err, names.Err()); err != nil {
+	if err := cmp.Or(err, consumers.Err()); err != nil {
 		return nil, err
 	}
 	if uint64(len(subjects)) < fewest {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -140,7 +140,7 @@ func (r *Receiver) decode(m *nats.Msg) (d Delivery, id, reason string) {
 		if !ok {
 			return d, "", "the sender in the subject is no PID"
 		}
-		w = &origin{subject: m.Subject, from: from, written: token.WritePID(from)}
+		w = &origin{subject: m.Subject, from: from, written: names.WritePID(from)}
 		r.lastOrigin.Store(w)
 	}
 	h := m.Header

@@ -11,8 +11,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/pause"
-	"github.com/natsfabric/natsfabric/internal/token"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -156,7 +156,7 @@ func (s *Store) contents(ctx context.Context, name string) (*jetstream.StreamInf
 func (s *Store) absentReceivers(subjects map[string]uint64, alive map[string]bool) (pids []string) {
 	for subject := range subjects {
 		to, _, _ := strings.Cut(strings.TrimPrefix(subject, strings.TrimSuffix(s.cfg.Mail, "*.*")), ".")
-		if pid := token.ShowPID(to); pid != wire.Nobody && !alive[pid] && !slices.Contains(pids, pid) {
+		if pid := names.ShowPID(to); pid != wire.Nobody && !alive[pid] && !slices.Contains(pids, pid) {
 			pids = append(pids, pid)
 		}
 	}

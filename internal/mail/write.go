@@ -13,8 +13,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/conn"
 	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/pause"
-	"github.com/natsfabric/natsfabric/internal/token"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -57,7 +57,7 @@ func (s *Sender) newWrite(to string, id wire.Tag, messages int, header nats.Head
 	full := make(nats.Header, len(header)+1)
 	maps.Copy(full, header)
 	var buf [128]byte
-	full[wire.HeaderID] = []string{string(id.Append(append(append(buf[:0], token.WritePID(s.PID)...), '.')))}
+	full[wire.HeaderID] = []string{string(id.Append(append(append(buf[:0], names.WritePID(s.PID)...), '.')))}
 	return &pendingWrite{
 		Msg:    nats.Msg{Subject: s.Subjects.Mail(to), Header: full, Data: data},
 		stream: s.stream, to: to, id: id.ID, messages: messages,

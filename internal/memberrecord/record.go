@@ -9,7 +9,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // Key returns the bucket's key for the record of a PID in a group. The PID may be the wildcard "*".
@@ -48,6 +48,6 @@ type Request struct {
 func Parse(e kv.Entry) (r Record, ok bool) {
 	err := json.Unmarshal(e.Value, &r)
 	// Permissions restrict a member to its own key, so a record that names another PID is forged.
-	return r, err == nil && r.Key == e.Key && strings.HasSuffix(r.Key, "."+token.WritePID(r.PID)) && r.Inc != 0 &&
-		len(r.Zone) <= token.MaxLen && len(r.Kind) <= token.MaxLen
+	return r, err == nil && r.Key == e.Key && strings.HasSuffix(r.Key, "."+names.WritePID(r.PID)) && r.Inc != 0 &&
+		len(r.Zone) <= names.MaxLen && len(r.Kind) <= names.MaxLen
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // A Layout says how the processes of a fabric are divided among NATS accounts.
@@ -215,5 +215,5 @@ func (w *confWriter) isolatedAccount(u User, p fabric.Permissions) {
 
 // accountName returns the name of the account of one process.
 func accountName(u User) string {
-	return strconv.Quote(AccountControl + "_" + token.WritePID(string(u.Config.PID)))
+	return strconv.Quote(AccountControl + "_" + names.WritePID(string(u.Config.PID)))
 }

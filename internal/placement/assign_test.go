@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -272,7 +272,7 @@ func TestPartitionsAreEvenBetweenZones(t *testing.T) {
 
 // sortHolders brings hs into the order in which ties are decided.
 func sortHolders(hs []Holder) {
-	order := token.Order(func(yield func(string) bool) {
+	order := names.Order(func(yield func(string) bool) {
 		for _, h := range hs {
 			if !yield(h.PID) {
 				return

@@ -30,7 +30,7 @@ func largeView(members int, name func(i int) (pid, host string)) *View {
 	return v
 }
 
-var names = map[string]func(i int) (pid, host string){
+var namingSchemes = map[string]func(i int) (pid, host string){
 	"numbers":    func(i int) (pid, host string) { return fmt.Sprint(i), fmt.Sprint("web-", i%40) },
 	"host names": func(i int) (pid, host string) { return fmt.Sprintf("web-%d", i), fmt.Sprintf("web-%d", i) },
 	"generated": func(i int) (pid, host string) {
@@ -43,7 +43,7 @@ var names = map[string]func(i int) (pid, host string){
 // TestRoom: how many members a record has room for, and how many it holds before it is larger than 4 KiB,
 // which docs/internals/decisions/views.md states.
 func TestRoom(t *testing.T) {
-	for name, f := range names {
+	for name, f := range namingSchemes {
 		v := largeView(10_000, f)
 		if got, _ := truncateToFit(v.Members); len(got) != len(v.Members) || v.Full() {
 			t.Errorf("%s: %d of %d members fit, full %v", name, len(got), len(v.Members), v.Full())

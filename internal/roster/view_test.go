@@ -16,8 +16,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/token"
 )
 
 // TestNext compares views that follow each other with the result of a map and a sort for the same steps.
@@ -60,7 +60,7 @@ func TestNext(t *testing.T) {
 		for pid := range want {
 			pids = append(pids, pid)
 		}
-		slices.SortFunc(pids, token.Order(slices.Values(pids)))
+		slices.SortFunc(pids, names.Order(slices.Values(pids)))
 		for _, m := range v.Members {
 			got = append(got, m.PID)
 			if m.Inc != want[m.PID].Inc {

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"strconv"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // Consumers names the JetStream consumers with which one PID reads streams in package consume. The names are fixed, so
@@ -22,7 +22,7 @@ const (
 // ConsumersOf returns the names for a PID. They have a hash of the fabric's name and the PID, because they must be short:
 // the server repeats the name with each message.
 func ConsumersOf(cluster, env, pid string) Consumers {
-	sum := sha256.Sum256([]byte(token.WriteSpace(cluster, env) + " " + pid))
+	sum := sha256.Sum256([]byte(names.WriteSpace(cluster, env) + " " + pid))
 	return Consumers{"fab-" + strconv.FormatUint(binary.BigEndian.Uint64(sum[:]), 36) + "-"}
 }
 

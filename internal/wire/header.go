@@ -8,7 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // TextLen returns how many bytes the keys and values of a header have. A key counts once for each value.
@@ -89,7 +89,7 @@ func IsNoResponders(m *nats.Msg) bool {
 func CheckHeader(h nats.Header) error {
 	for key := range h {
 		if reason := BadKey(key); reason != "" {
-			return &token.Error{Field: "header key", Name: key, Reason: reason}
+			return &names.Error{Field: "header key", Name: key, Reason: reason}
 		}
 	}
 	return nil

@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // Version is the version of the wire format.
@@ -106,10 +106,10 @@ func (t Tag) Append(b []byte) []byte {
 // CheckType returns an error if a tag cannot hold typ as the type of a message.
 func CheckType(typ string) error {
 	if len(typ) > maxType {
-		return &token.Error{Field: "type", Name: typ, Reason: "it is longer than " + strconv.Itoa(maxType) + " bytes"}
+		return &names.Error{Field: "type", Name: typ, Reason: "it is longer than " + strconv.Itoa(maxType) + " bytes"}
 	}
 	if !isBase62(typ) {
-		return &token.Error{Field: "type", Name: typ, Reason: "allowed are letters and digits of ASCII"}
+		return &names.Error{Field: "type", Name: typ, Reason: "allowed are letters and digits of ASCII"}
 	}
 	return nil
 }

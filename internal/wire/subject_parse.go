@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // ParsePeer returns who published to subject, which PeerAll matched.
@@ -34,7 +34,7 @@ func parseNameAndSender(rest string, ok bool) (name, from string, _ bool) {
 		return "", "", false
 	}
 	name, rest, ok = strings.Cut(rest, ".")
-	if from, ok = tokenPID(rest, ok); !ok || token.Check("name", name) != nil {
+	if from, ok = tokenPID(rest, ok); !ok || names.Check("name", name) != nil {
 		return "", "", false
 	}
 	return name, from, true
@@ -46,7 +46,7 @@ func (s Subjects) ParseSignal(kind, subject string) (from string, ok bool) {
 	if !ok {
 		return "", false
 	}
-	rest, ok = strings.CutPrefix(rest, token.WritePID(kind)+".")
+	rest, ok = strings.CutPrefix(rest, names.WritePID(kind)+".")
 	return tokenPID(rest, ok)
 }
 
@@ -84,7 +84,7 @@ func (s Subjects) ParseUnknownTag(reply string, from, to string) (t Tag, ok bool
 	rest, back := strings.CutPrefix(reply, ReturnPrefix)
 	if back {
 		if t.Nonce, rest, ok = strings.Cut(rest, "."); ok {
-			rest, ok = strings.CutPrefix(rest, token.WritePID(to)+".")
+			rest, ok = strings.CutPrefix(rest, names.WritePID(to)+".")
 		}
 	} else {
 		rest, ok = s.CutReply(reply, from, to)
@@ -133,7 +133,7 @@ func (s Subjects) CutReply(reply string, from, to string) (rest string, ok bool)
 		return "", false
 	}
 	for _, name := range [...]string{from, to} {
-		if rest, ok = strings.CutPrefix(rest, token.WritePID(name)); !ok {
+		if rest, ok = strings.CutPrefix(rest, names.WritePID(name)); !ok {
 			return "", false
 		}
 		if rest, ok = strings.CutPrefix(rest, "."); !ok {
@@ -201,7 +201,7 @@ func tokenPID(name string, ok bool) (string, bool) {
 	if !ok {
 		return "", false
 	}
-	return token.ReadPID(name)
+	return names.ReadPID(name)
 }
 
 // pidOrNobody decodes a subject token that is a PID or Nobody.
@@ -209,7 +209,7 @@ func pidOrNobody(name string) (string, bool) {
 	if name == Nobody {
 		return name, true
 	}
-	return token.ReadPID(name)
+	return names.ReadPID(name)
 }
 
 // ParseChunk returns who published to subject, which ChunkAll matched, and the name of the stream.
@@ -223,7 +223,7 @@ func (s Subjects) ParseChunk(subject string) (from, stream string, ok bool) {
 	if dot < 1 || rest[dot] != '.' || !isBase62(rest[dot+1:]) {
 		return "", "", false
 	}
-	from, ok = token.ReadPID(rest[:dot])
+	from, ok = names.ReadPID(rest[:dot])
 	return from, rest[dot+1:], ok && from != External
 }
 
@@ -256,7 +256,7 @@ func CheckPlain(subject string) error {
 	default:
 		return nil
 	}
-	return &token.Error{Field: "subject", Name: subject, Reason: reason}
+	return &names.Error{Field: "subject", Name: subject, Reason: reason}
 }
 
 // maxInboxAddress limits the length of a plain client's reply subject, and so the memory that it takes.

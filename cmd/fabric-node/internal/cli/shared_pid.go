@@ -10,7 +10,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/token"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -22,7 +22,7 @@ var errPIDBound = errors.New("the permissions of this NATS user allow no other P
 
 // pidStem returns the part of a PID with a suffix that comes from id. It is shortened so that the suffix fits.
 func pidStem(id fabric.PID) string {
-	return string(id[:min(len(id), token.MaxLen-pidSuffixLen-1)]) + "-"
+	return string(id[:min(len(id), names.MaxLen-pidSuffixLen-1)]) + "-"
 }
 
 // mayAddPIDSuffix reports whether this process may join under another PID if that of cfg is in use.

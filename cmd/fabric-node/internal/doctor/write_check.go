@@ -13,6 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/mail"
+	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 // After a server's disk has been full, a stream may stop accepting writes. The server does not report that,
@@ -59,7 +60,7 @@ func (d *doctor) checkBucketWrites(ctx context.Context) {
 func (d *doctor) checkMailWrites(ctx context.Context, store *mail.Store) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	m := nats.NewMsg(d.prefix + "d." + probeRecipient + "." + string(d.pid))
+	m := nats.NewMsg(d.prefix + wire.ClassMail + probeRecipient + "." + string(d.pid))
 	m.Header.Set("Nats-TTL", probeTTL.String())
 	answer, err := d.ctl.RequestMsgWithContext(ctx, m)
 	if denied := d.publishDenied(m.Subject); denied != nil {

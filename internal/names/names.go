@@ -1,4 +1,4 @@
-// Package token validates and escapes the names in a fabric. Every name that can become part of a subject
+// Package names validates and escapes the names in a fabric. Every name that can become part of a subject
 // or a bucket key (cluster, environment, PID, election, group) is checked here once, at the API boundary,
 // so that no other package has to handle dots, wildcards or control bytes. NATS does not check for us:
 // nats.go publishes to "a.*" without an error.
@@ -6,7 +6,7 @@
 // A PID may contain dots, and the name of a cluster or an environment may contain underscores. These
 // characters are separators in subjects and stream names, so [WritePID] and [WriteSpace] escape them. No
 // other package does that.
-package token
+package names
 
 import (
 	"fmt"
