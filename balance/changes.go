@@ -111,7 +111,7 @@ func (s *viewSnapshot) yieldChanges(next *viewSnapshot, incomplete map[fabric.PI
 
 // memberUpdated reports whether a member has changed its request or its Standing.
 func memberUpdated(old, m *roster.Member) bool {
-	return old.Ask != m.Ask || standingOf(old) != standingOf(m)
+	return old.Request != m.Request || standingOf(old) != standingOf(m)
 }
 
 // A viewSnapshot is a view of the group combined with the fabric's suspicions about its members. Its
@@ -166,7 +166,7 @@ func (g *Group) staticSnapshot() *viewSnapshot {
 	st := g.state.Load()
 	v := &roster.View{Epoch: st.share.Epoch}
 	for _, p := range st.members() {
-		v.Members = append(v.Members, &roster.Member{Inc: 1, Ask: roster.Ask{Workers: p.Workers}})
+		v.Members = append(v.Members, &roster.Member{Inc: 1, Request: roster.Request{Workers: p.Workers}})
 	}
 	return &viewSnapshot{base: v, view: v, placed: byPID(st.members())}
 }

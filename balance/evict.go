@@ -148,7 +148,7 @@ func (x eviction) write(ctx context.Context, b *kv.Bucket) error {
 func countHeld(v *roster.View, m *roster.Member) int {
 	k := placement.ParseKind(v.Kind)
 	if k.ListsIndices() || k.Partitioned {
-		return placement.Set(m.Slots).Union(placement.Set(m.Going)).Count()
+		return placement.Set(m.Slots).Union(placement.Set(m.Revoking)).Count()
 	}
 	return placement.Workers(m)
 }

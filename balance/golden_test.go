@@ -22,7 +22,7 @@ func TestLevelGroups(t *testing.T) {
 
 	w := memberrecord.Record{
 		Key: memberrecord.Key("g1", "a"), PID: "a", Inc: inc, Acked: 7, RejoinMS: 30000, Gone: true, Since: since,
-		Request: memberrecord.Request{Workers: 2, Passive: true, Idle: true, Weight: 3, Zone: "eu", Kind: "sticky", Parts: 9, Stay: 5},
+		Request: memberrecord.Request{Workers: 2, Passive: true, Idle: true, Weight: 3, Zone: "eu", Kind: "sticky", Parts: 9, Membership: 5},
 	}
 	if got, ok := memberrecord.Parse(kv.Entry{Key: w.Key, Value: g.JSON("wish", encoded(t, w))}); !ok || got != w {
 		t.Errorf("the member record of level 1 is read as %+v, %v, want %+v", got, ok, w)

@@ -22,15 +22,15 @@ var membershipCounter atomic.Uint64
 const goneRecordTTL = time.Minute
 
 func (m *member) setWorkers(ctx context.Context, n int) error {
-	return m.updateRecord(ctx, func(a *roster.Ask) { a.Workers = n })
+	return m.updateRecord(ctx, func(a *roster.Request) { a.Workers = n })
 }
 
 func (m *member) setReady(ctx context.Context, ready bool) error {
-	return m.updateRecord(ctx, func(a *roster.Ask) { a.Idle = !ready })
+	return m.updateRecord(ctx, func(a *roster.Request) { a.Idle = !ready })
 }
 
 // updateRecord applies change to the member's request, and stores the record.
-func (m *member) updateRecord(ctx context.Context, change func(*roster.Ask)) error {
+func (m *member) updateRecord(ctx context.Context, change func(*roster.Request)) error {
 	for {
 		hold, err := m.host.Session.Held(ctx)
 		if err != nil {
@@ -91,7 +91,7 @@ func (m *member) writeRecord(ctx context.Context, inc uint64, gone bool) error {
 			}
 		})
 	}
-	return m.host.Session.Want(ctx, w.Key, inc, value, ttl)
+	return m.host.Session.PutAsIncarnation(ctx, w.Key, inc, value, ttl)
 }
 
 // recordRetryInterval is how long a member waits for a view that reflects its record before it writes the
@@ -103,7 +103,7 @@ const recordRetryInterval = 10 * time.Second
 // recordRetryInterval. It returns nil if v includes it.
 func (m *member) missingFromView(v *roster.View, hold *lease.Hold) <-chan time.Time {
 	self, _ := v.Find(string(m.node.PID()))
-	if hold == nil || self.Inc == hold.Incarnation && self.Stay == m.ask.Stay { // Stay never changes
+	if hold == nil || self.Inc == hold.Incarnation && self.Membership == m.ask.Membership { // Stay never changes
 		m.rewriteAt = time.Time{}
 		return nil
 	}

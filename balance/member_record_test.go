@@ -204,7 +204,7 @@ func recordOf(t *testing.T, m *testMember) (w memberrecord.Record) {
 // storeLate stores a member record of m as if the write had been delayed for a long time.
 func storeLate(t *testing.T, m *testMember, w memberrecord.Record) {
 	t.Helper()
-	natstest.Check(t, inside.Host(m.node).Session.Want(within(t, time.Minute), w.Key, w.Inc, encoded(t, w), 0))
+	natstest.Check(t, inside.Host(m.node).Session.PutAsIncarnation(within(t, time.Minute), w.Key, w.Inc, encoded(t, w), 0))
 }
 
 // The record of an earlier membership arrives after those of the next one, in the same incarnation. The new
@@ -357,17 +357,17 @@ func TestClusterReadsAfterAReconnect(t *testing.T) {
 func TestPlanFreesWhatAKeptPlaceWasGivingUp(t *testing.T) {
 	k := placement.Kind{Mode: placement.StrictIndex, Sticky: true}
 	line := func(pid string, inc uint64) *roster.Member {
-		return &roster.Member{PID: pid, Inc: inc, Ask: roster.Ask{Workers: 1, Stay: inc, Kind: k.String()}}
+		return &roster.Member{PID: pid, Inc: inc, Request: roster.Request{Workers: 1, Membership: inc, Kind: k.String()}}
 	}
 	x, y := line("x", 1), line("y", 2)
-	x.Slots, x.Going, x.Mark = "0", "1", 5
+	x.Slots, x.Revoking, x.RevokedAt = "0", "1", 5
 	before := &roster.View{Epoch: 5, Token: 1, Kind: k.String(), Units: 2, Members: []*roster.Member{x, y}}
 	away := line("x", 1)
 	away.Away = true
 	next := &roster.View{Epoch: 6, Kind: k.String(), Units: 2, Members: []*roster.Member{away, line("y", 2)}}
 	viewPlanner{ended: map[membershipID]bool{membershipOf(x): true}, acked: map[membershipID]uint64{}}.plan(before, next)
-	if x, _ := next.Find("x"); x.Slots != "0" || x.Going != "" {
-		t.Errorf("x has %q, and is giving up %q", x.Slots, x.Going)
+	if x, _ := next.Find("x"); x.Slots != "0" || x.Revoking != "" {
+		t.Errorf("x has %q, and is giving up %q", x.Slots, x.Revoking)
 	}
 	if y, _ := next.Find("y"); y.Slots != "1" {
 		t.Errorf("y has %q, want 1", y.Slots)

@@ -3,14 +3,14 @@ package balance
 import (
 	"fmt"
 
-	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/registry"
 )
 
 // groupStatus describes, for status reports, what the member holds and what it lacks.
-func (m *member) groupStatus() lease.Duty {
+func (m *member) groupStatus() registry.GroupStatus {
 	st := m.group.state.Load()
 	share := m.group.leaseCheckedShare(st)
-	d := lease.Duty{Group: m.cfg.Group, Held: share.indexSet().Count(), Total: share.Total}
+	d := registry.GroupStatus{Group: m.cfg.Group, Held: share.indexSet().Count(), Total: share.Total}
 	wants, unit := 0, "indices"
 	m.mu.Lock()
 	if !m.ask.Passive && !m.ask.Idle {

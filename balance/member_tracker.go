@@ -129,7 +129,9 @@ func (t *memberTracker) applyEviction(e kv.Entry) {
 	}
 }
 
-func membershipIn(w memberrecord.Record) membershipID { return membershipID{w.PID, w.Inc, w.Stay} }
+func membershipIn(w memberrecord.Record) membershipID {
+	return membershipID{w.PID, w.Inc, w.Membership}
+}
 
 // currentMembers returns the group's members, and the time after which the result may change by itself. The
 // members are the nodes of the fabric that have a record, and the absent members of view whose indices are
@@ -154,7 +156,7 @@ func (t *memberTracker) currentMembers(ctx context.Context, fabric, view *roster
 		p.acked[membershipIn(w)] = w.Acked
 		if inFabric[w.PID] == w.Inc && !w.Gone {
 			o, _ := fabric.Find(w.PID)
-			m := &roster.Member{PID: w.PID, Inc: w.Inc, OwnOnly: o.OwnOnly, Ask: w.Request}
+			m := &roster.Member{PID: w.PID, Inc: w.Inc, OwnOnly: o.OwnOnly, Request: w.Request}
 			t.markEvicted(m, w, index)
 			members = append(members, m)
 			present[w.PID] = membershipIn(w)
@@ -182,7 +184,7 @@ func (t *memberTracker) currentMembers(ctx context.Context, fabric, view *roster
 		}
 		if left := t.reservationLeft(ctx, o, now); left > 0 {
 			m := *o
-			m.Given = roster.Given{Away: true}
+			m.Assignment = roster.Assignment{Away: true}
 			t.markEvicted(&m, t.records[memberrecord.Key(t.m.cfg.Group, o.PID)], index)
 			members = append(members, &m)
 			recheck = min(recheck, left)
@@ -268,12 +270,12 @@ func rejoinWindow(w memberrecord.Record) time.Duration {
 // that it has left or joined again, or if the claim of its PID says that the incarnation has ended.
 func (t *memberTracker) membershipEnded(ctx context.Context, o *roster.Member) bool {
 	w, known := t.records[memberrecord.Key(t.m.cfg.Group, o.PID)]
-	if known && w.Inc == o.Inc && (w.Gone && w.Stay == o.Stay || w.Stay > o.Stay) {
+	if known && w.Inc == o.Inc && (w.Gone && w.Membership == o.Membership || w.Membership > o.Membership) {
 		return true
 	}
 	id := membershipOf(o)
 	if !t.endedCache[id] {
-		over, err := t.m.host.Session.Conclude(ctx, o.PID, o.Inc)
+		over, err := t.m.host.Session.PollOver(ctx, o.PID, o.Inc)
 		t.endedCache[id] = err == nil && over
 	}
 	return t.endedCache[id]
@@ -309,7 +311,7 @@ func (m *member) sweepRecords(ctx context.Context, stale []staleRecord) {
 	for _, s := range stale {
 		w := kv.Write{Key: s.Key, GuardRev: s.rev, Absent: true, TTL: time.Second}
 		if !s.Gone {
-			if over, err := m.host.Session.Conclude(ctx, s.PID, s.Inc); err != nil || !over {
+			if over, err := m.host.Session.PollOver(ctx, s.PID, s.Inc); err != nil || !over {
 				continue
 			}
 			s.Gone = true

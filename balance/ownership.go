@@ -31,7 +31,7 @@ func (o *ownership) applyView(v *roster.View) (lost placement.Set) {
 	if v.Epoch <= o.epoch || !ok || membershipOf(self) != o.id {
 		return ""
 	}
-	o.epoch, o.allowed, o.revokedAt = v.Epoch, placement.Set(self.Slots), self.Mark
+	o.epoch, o.allowed, o.revokedAt = v.Epoch, placement.Set(self.Slots), self.RevokedAt
 	lost = o.held.Without(o.allowed)
 	o.held = o.held.Intersect(o.allowed)
 	return lost

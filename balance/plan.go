@@ -16,7 +16,7 @@ type membershipID struct {
 	inc, stay uint64
 }
 
-func membershipOf(m *roster.Member) membershipID { return membershipID{m.PID, m.Inc, m.Stay} }
+func membershipOf(m *roster.Member) membershipID { return membershipID{m.PID, m.Inc, m.Membership} }
 
 // A viewPlanner computes a group's next view. Its fields are what the coordinator knows besides the
 // members.
@@ -72,7 +72,7 @@ func (p viewPlanner) plan(before, next *roster.View) (soon bool) {
 	next.Units = p.partitionCount(before, next, k)
 	// A coordinator without FixedPartitions may have changed the number. It can return once nobody holds a partition.
 	wrongCount := p.fixedPartitions > 0 && k.Partitioned && next.Units != p.fixedPartitions
-	if wrongCount && !slices.ContainsFunc(next.Members, func(m *roster.Member) bool { return m.Slots != "" || m.Going != "" }) {
+	if wrongCount && !slices.ContainsFunc(next.Members, func(m *roster.Member) bool { return m.Slots != "" || m.Revoking != "" }) {
 		next.Units, wrongCount = p.fixedPartitions, false
 	}
 	target, units := p.targetAssignment(next, k)
@@ -86,11 +86,11 @@ func (p viewPlanner) plan(before, next *roster.View) (soon bool) {
 		p.planStrictEpoch(before, next, target, units)
 	default:
 		for i, m := range next.Members {
-			m.Slots, m.Going, m.Mark = string(target[i]), "", 0
+			m.Slots, m.Revoking, m.RevokedAt = string(target[i]), "", 0
 		}
 		next.Units = units
 	}
-	return k.Strict() && slices.ContainsFunc(before.Members, func(m *roster.Member) bool { return m.Going != "" })
+	return k.Strict() && slices.ContainsFunc(before.Members, func(m *roster.Member) bool { return m.Revoking != "" })
 }
 
 // commonKind returns the group's kind. The kind is unchanged while any member agrees with it, or may still
@@ -98,7 +98,7 @@ func (p viewPlanner) plan(before, next *roster.View) (soon bool) {
 // is no active one.
 func (p viewPlanner) commonKind(before *roster.View, members []*roster.Member) string {
 	for _, m := range before.Members {
-		if placement.ParseKind(before.Kind).Strict() && (m.Slots != "" || m.Going != "") && !p.ended[membershipOf(m)] {
+		if placement.ParseKind(before.Kind).Strict() && (m.Slots != "" || m.Revoking != "") && !p.ended[membershipOf(m)] {
 			return before.Kind
 		}
 	}
@@ -149,14 +149,14 @@ func (p viewPlanner) carryOver(before, next *roster.View, k placement.Kind) {
 		i, ok := here[old.PID]
 		same := ok && membershipOf(next.Members[i]) == membershipOf(old)
 		if k.Strict() && !same && !p.ended[membershipOf(old)] {
-			if old.Slots == "" && old.Going == "" {
+			if old.Slots == "" && old.Revoking == "" {
 				continue
 			}
 			if ok { // the PID's new membership waits until the old one has ended
 				*next.Members[i] = *old
 			} else {
 				m := *old
-				m.Ask = roster.Ask{Idle: true, Kind: next.Kind, Stay: old.Stay, Zone: old.Zone}
+				m.Request = roster.Request{Idle: true, Kind: next.Kind, Membership: old.Membership, Zone: old.Zone}
 				next.Members = append(next.Members, &m)
 			}
 			continue
@@ -165,24 +165,24 @@ func (p viewPlanner) carryOver(before, next *roster.View, k placement.Kind) {
 			continue
 		}
 		m := next.Members[i]
-		if k.Strict() && same && old.Slots+old.Going != "" { // a holder keeps its zone, whatever its record says
+		if k.Strict() && same && old.Slots+old.Revoking != "" { // a holder keeps its zone, whatever its record says
 			m.Zone = old.Zone
 		}
 		if k.Zone(m) != k.Zone(old) {
 			continue
 		}
-		m.Slots, m.Going, m.Mark = old.Slots, old.Going, old.Mark
+		m.Slots, m.Revoking, m.RevokedAt = old.Slots, old.Revoking, old.RevokedAt
 		// StrictEpoch keeps Going until all members have released everything, so that each can get the same
 		// indices again.
 		if !k.Strict() || !same || k.Mode != placement.StrictEpoch && p.hasReleased(old) {
-			m.Going, m.Mark = "", 0
+			m.Revoking, m.RevokedAt = "", 0
 		}
 	}
 }
 
 // hasReleased reports whether m has released everything that was revoked from it.
 func (p viewPlanner) hasReleased(m *roster.Member) bool {
-	return p.ended[membershipOf(m)] || p.acked[membershipOf(m)] >= m.Mark
+	return p.ended[membershipOf(m)] || p.acked[membershipOf(m)] >= m.RevokedAt
 }
 
 // partitionCount returns the number of partitions for next, and splits the members' partitions if it has
@@ -212,7 +212,7 @@ func (p viewPlanner) partitionCount(before, next *roster.View, k placement.Kind)
 		}
 		for _, o := range next.Members {
 			o.Slots = string(placement.Set(o.Slots).Split(units, factor))
-			o.Going = string(placement.Set(o.Going).Split(units, factor))
+			o.Revoking = string(placement.Set(o.Revoking).Split(units, factor))
 		}
 		units = m.Parts
 	}
@@ -229,7 +229,7 @@ func (p viewPlanner) targetAssignment(next *roster.View, k placement.Kind) (give
 		n := placement.Workers(m)
 		hs[i] = placement.Holder{PID: m.PID, Workers: n, Weight: n * min(max(m.Weight, 1), MaxWeight), Zone: m.Zone, Has: placement.Set(m.Slots)}
 		if k.Mode == placement.StrictEpoch { // what the member had before the pause counts, too
-			hs[i].Has = hs[i].Has.Union(placement.Set(m.Going))
+			hs[i].Has = hs[i].Has.Union(placement.Set(m.Revoking))
 		}
 	}
 	switch {
@@ -259,7 +259,7 @@ func (p viewPlanner) planStrictIndex(next *roster.View, k placement.Kind, target
 	taken := map[string][]placement.Set{} // by zone: what members hold or have yet to release
 	for _, m := range next.Members {
 		z := k.Zone(m)
-		taken[z] = append(taken[z], placement.Set(m.Slots), placement.Set(m.Going))
+		taken[z] = append(taken[z], placement.Set(m.Slots), placement.Set(m.Revoking))
 	}
 	busy := map[string]placement.Set{}
 	for z, sets := range taken {
@@ -280,7 +280,7 @@ func (p viewPlanner) revoke(m *roster.Member, lost placement.Set, epoch uint64) 
 	if p.ended[membershipOf(m)] {
 		return
 	}
-	m.Going, m.Mark = string(placement.Set(m.Going).Union(lost)), epoch
+	m.Revoking, m.RevokedAt = string(placement.Set(m.Revoking).Union(lost)), epoch
 }
 
 // planStrictEpoch revokes everything from all members when anything must change. Once all have released
@@ -298,7 +298,7 @@ func (p viewPlanner) planStrictEpoch(before, next *roster.View, target []placeme
 	case idle:
 		next.Units = units
 		for i, m := range next.Members {
-			m.Slots, m.Going, m.Mark = string(target[i]), "", 0
+			m.Slots, m.Revoking, m.RevokedAt = string(target[i]), "", 0
 		}
 	default:
 		for _, m := range next.Members {

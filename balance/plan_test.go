@@ -37,8 +37,8 @@ func (p *planner) churn() {
 	switch {
 	case !ok:
 		p.inc++
-		p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Ask: roster.Ask{
-			Passive: p.r.IntN(6) == 0, Workers: 1 + p.r.IntN(3), Stay: p.r.Uint64(), Kind: p.k.String(), Parts: 16 << p.r.IntN(2) * bit(p.k.Partitioned), Zone: fmt.Sprint("z", p.r.IntN(3)),
+		p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Request: roster.Request{
+			Passive: p.r.IntN(6) == 0, Workers: 1 + p.r.IntN(3), Membership: p.r.Uint64(), Kind: p.k.String(), Parts: 16 << p.r.IntN(2) * bit(p.k.Partitioned), Zone: fmt.Sprint("z", p.r.IntN(3)),
 		}}
 		if m = p.members[pid]; m.Passive { // it does not matter what it thinks
 			m.Kind, m.Parts = placement.Kinds[p.r.IntN(len(placement.Kinds))].String(), 48
@@ -50,7 +50,7 @@ func (p *planner) churn() {
 		return
 	case p.r.IntN(5) == 0: // restarted at once, elsewhere
 		p.inc++
-		m.Inc, m.Stay, m.Zone = p.inc, p.r.Uint64(), fmt.Sprint("z", p.r.IntN(3))
+		m.Inc, m.Membership, m.Zone = p.inc, p.r.Uint64(), fmt.Sprint("z", p.r.IntN(3))
 	case p.r.IntN(8) == 0: // a record that is not ours
 		m.Zone = "elsewhere"
 	case p.r.IntN(2) == 0:
@@ -96,7 +96,7 @@ func (p *planner) step() (changed bool) {
 	slices.SortFunc(next.Members, func(a, b *roster.Member) int { return strings.Compare(a.PID, b.PID) }) // as the roster does
 	p.check(next)
 	changed = next.Units != p.view.Units || next.Kind != p.view.Kind || !slices.EqualFunc(p.view.Members, next.Members, func(a, b *roster.Member) bool {
-		return membershipOf(a) == membershipOf(b) && a.Ask == b.Ask && a.Given == b.Given
+		return membershipOf(a) == membershipOf(b) && a.Request == b.Request && a.Assignment == b.Assignment
 	})
 	if changed {
 		p.view = next
@@ -119,14 +119,14 @@ func (p *planner) check(next *roster.View) {
 		}
 	}
 	for _, m := range next.Members {
-		for i := range placement.Set(m.Slots).Union(placement.Set(m.Going)).All() {
+		for i := range placement.Set(m.Slots).Union(placement.Set(m.Revoking)).All() {
 			at := place{p.k.Zone(m), i}
 			if other, ok := holder[at]; ok {
 				p.t.Fatalf("%d is %v's and %v's in %+v", i, other, membershipOf(m), next)
 			}
 			holder[at] = membershipOf(m)
 		}
-		if placement.Set(m.Slots).Intersect(placement.Set(m.Going)) != "" || m.Mark > next.Epoch {
+		if placement.Set(m.Slots).Intersect(placement.Set(m.Revoking)) != "" || m.RevokedAt > next.Epoch {
 			p.t.Fatalf("%+v has what it is giving up", m)
 		}
 	}
@@ -136,8 +136,8 @@ func (p *planner) check(next *roster.View) {
 	for _, m := range p.view.Members {
 		id := membershipOf(m)
 		free := p.viewPlanner.ended[id]
-		for i := range placement.Set(m.Slots).Union(placement.Set(m.Going)).All() {
-			given := placement.Set(m.Going).Has(i) && p.viewPlanner.acked[id] >= m.Mark
+		for i := range placement.Set(m.Slots).Union(placement.Set(m.Revoking)).All() {
+			given := placement.Set(m.Revoking).Has(i) && p.viewPlanner.acked[id] >= m.RevokedAt
 			if now := holder[place{p.k.Zone(m), i}]; now != id && !free && !given {
 				p.t.Fatalf("%d was %v's, who may have it still, and is %v's:\n%+v\n%+v", i, id, now, p.view, next)
 			}
@@ -175,7 +175,7 @@ func FuzzPlan(f *testing.F) {
 			}
 		}
 		for _, m := range p.view.Members {
-			if m.Going != "" || len(p.view.Members) != len(p.members) {
+			if m.Revoking != "" || len(p.view.Members) != len(p.members) {
 				t.Fatalf("at rest, and still: %+v", p.view)
 			}
 			placed[m.PID] = placement.Set(m.Slots).Count()
@@ -212,7 +212,7 @@ func TestPlanOrder(t *testing.T) {
 			a.step()
 			b.r.Uint64()
 			b.step()
-			if !slices.EqualFunc(a.view.Members, b.view.Members, func(x, y *roster.Member) bool { return x.PID == y.PID && x.Given == y.Given }) {
+			if !slices.EqualFunc(a.view.Members, b.view.Members, func(x, y *roster.Member) bool { return x.PID == y.PID && x.Assignment == y.Assignment }) {
 				t.Fatalf("kind %q: %+v and %+v", k, a.view, b.view)
 			}
 			a.learn(false)
@@ -225,7 +225,7 @@ func TestPlanUnits(t *testing.T) {
 	for _, k := range []placement.Kind{{Partitioned: true}, {Partitioned: true, Mode: placement.StrictIndex}, {Partitioned: true, PerZone: true}} {
 		for _, wrong := range []int{MaxPartitions + 1, 1 << 40, 0, -8} {
 			line := func(pid string, inc uint64, parts int) *roster.Member {
-				return &roster.Member{PID: pid, Inc: inc, Ask: roster.Ask{Workers: 1, Kind: k.String(), Parts: parts}}
+				return &roster.Member{PID: pid, Inc: inc, Request: roster.Request{Workers: 1, Kind: k.String(), Parts: parts}}
 			}
 			for _, before := range []*roster.View{
 				{}, {Epoch: 1, Kind: k.String(), Units: wrong, Members: []*roster.Member{line("a", 1, wrong)}},
@@ -248,8 +248,8 @@ func TestPlanUnits(t *testing.T) {
 func TestPlanFixedPartitions(t *testing.T) {
 	k := placement.Kind{Partitioned: true, Mode: placement.StrictIndex}.String()
 	next := &roster.View{Epoch: 1, Members: []*roster.Member{
-		{PID: "a", Inc: 1, Ask: roster.Ask{Workers: 1, Kind: k, Parts: 32}},
-		{PID: "b", Inc: 2, Ask: roster.Ask{Workers: 1, Kind: k, Parts: 8}},
+		{PID: "a", Inc: 1, Request: roster.Request{Workers: 1, Kind: k, Parts: 32}},
+		{PID: "b", Inc: 2, Request: roster.Request{Workers: 1, Kind: k, Parts: 8}},
 	}}
 	viewPlanner{fixedPartitions: 8}.plan(&roster.View{}, next)
 	if a, b := next.Members[0], next.Members[1]; next.Units != 8 || !a.Refused || b.Slots != "0-7" {
@@ -261,11 +261,11 @@ func TestPlanFixedPartitions(t *testing.T) {
 // former holder has ended, and gives out nothing until then.
 func TestPlanRestoresFixedPartitions(t *testing.T) {
 	k := placement.Kind{Partitioned: true, Mode: placement.StrictIndex}.String()
-	former := &roster.Member{PID: "a", Inc: 1, Ask: roster.Ask{Workers: 1, Kind: k, Parts: 32}}
+	former := &roster.Member{PID: "a", Inc: 1, Request: roster.Request{Workers: 1, Kind: k, Parts: 32}}
 	former.Slots = "0-15"
 	before := &roster.View{Epoch: 1, Kind: k, Units: 32, Members: []*roster.Member{former}}
 	for ended, want := range map[bool]string{false: "", true: "0-7"} {
-		b := &roster.Member{PID: "b", Inc: 2, Ask: roster.Ask{Workers: 1, Kind: k, Parts: 8}}
+		b := &roster.Member{PID: "b", Inc: 2, Request: roster.Request{Workers: 1, Kind: k, Parts: 8}}
 		next := &roster.View{Epoch: 2, Members: []*roster.Member{b}}
 		viewPlanner{fixedPartitions: 8, ended: map[membershipID]bool{membershipOf(former): ended}}.plan(before, next)
 		if b.Slots != want || ended && next.Units != 8 {
@@ -292,7 +292,7 @@ func TestPlanKeepsPlaces(t *testing.T) {
 			for i := range 5 {
 				p.inc++
 				pid := fmt.Sprint("m", i)
-				p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Ask: roster.Ask{Workers: 2, Stay: p.inc, Kind: k.String(), Parts: 60 * bit(k.Partitioned)}}
+				p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Request: roster.Request{Workers: 2, Membership: p.inc, Kind: k.String(), Parts: 60 * bit(k.Partitioned)}}
 				rest()
 			}
 			had := map[string]placement.Set{}
@@ -334,7 +334,7 @@ func TestPlanPausesOnce(t *testing.T) {
 	for i := range 2 {
 		p.inc++
 		pid := fmt.Sprint("m", i)
-		p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Ask: roster.Ask{Workers: 1, Stay: p.inc, Kind: p.k.String(), Parts: 60}}
+		p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Request: roster.Request{Workers: 1, Membership: p.inc, Kind: p.k.String(), Parts: 60}}
 		for range 2 { // all give up, and all go on
 			p.step()
 			p.learn(true)

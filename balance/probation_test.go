@@ -45,7 +45,7 @@ type probationModel struct {
 
 func (p *probationModel) join(pid string) {
 	p.inc++
-	p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Ask: roster.Ask{Workers: 1, Stay: p.inc, Kind: p.k.String()}}
+	p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Request: roster.Request{Workers: 1, Membership: p.inc, Kind: p.k.String()}}
 	p.up[pid] = 0
 }
 
@@ -91,7 +91,7 @@ func (p *probationModel) step() {
 	again := &roster.View{Epoch: next.Epoch + 1, Kind: next.Kind, Units: next.Units}
 	for _, m := range next.Members {
 		bare := *m
-		bare.Given = roster.Given{}
+		bare.Assignment = roster.Assignment{}
 		again.Members = append(again.Members, &bare)
 	}
 	po.plan(next, again)

@@ -116,6 +116,6 @@ func (r *requestGate) assign(st *groupState, ready placement.Set) {
 func (m *member) stillHolds(partition int, hold *lease.Hold) bool {
 	view, _ := m.roster.View()
 	self, _ := view.Find(string(m.node.PID()))
-	listed := placement.Set(self.Slots).Has(partition) || placement.Set(self.Going).Has(partition)
+	listed := placement.Set(self.Slots).Has(partition) || placement.Set(self.Revoking).Has(partition)
 	return listed && hold != nil && hold.Valid(m.cfg.Grace) && self.Inc == hold.Incarnation
 }

@@ -48,7 +48,7 @@ func FuzzZones(f *testing.F) {
 				next := &roster.View{Epoch: alone[zone].Epoch + 1, Kind: placement.Kind{Partitioned: true}.String(), Units: units}
 				for _, m := range members {
 					alike := *m
-					alike.Given, alike.Kind = roster.Given{}, next.Kind
+					alike.Assignment, alike.Kind = roster.Assignment{}, next.Kind
 					next.Members = append(next.Members, &alike)
 				}
 				past := *alone[zone]
@@ -87,7 +87,7 @@ func FuzzZones(f *testing.F) {
 func TestProbationByZone(t *testing.T) {
 	k := placement.Kind{Partitioned: true, PerZone: true}
 	line := func(pid, zone string, inc uint64, strikes int) *roster.Member {
-		m := &roster.Member{PID: pid, Inc: inc, Ask: roster.Ask{Workers: 1, Kind: k.String(), Parts: 8, Zone: zone}}
+		m := &roster.Member{PID: pid, Inc: inc, Request: roster.Request{Workers: 1, Kind: k.String(), Parts: 8, Zone: zone}}
 		m.Strikes = strikes
 		return m
 	}

@@ -85,7 +85,7 @@ func BenchmarkConsume(b *testing.B) {
 func benchNode(b *testing.B, s *natstest.Server, cluster string, level int) *fabric.Node {
 	node := natstest.Must(fabric.Join(b.Context(), fabric.Config{Cluster: cluster, URL: s.URL()}))(b)
 	if level >= levelPendingKeys {
-		natstest.Check(b, inside.Host(node).Session.Bucket().Raise(b.Context(), level))
+		natstest.Check(b, inside.Host(node).Session.Bucket().RaiseLevel(b.Context(), level))
 	}
 	return node
 }

@@ -69,7 +69,7 @@ func TestLegacyGroupWithOutputKeepsStreamOrder(t *testing.T) {
 		if lag := b.lag(a); b.count() != 2 || lag.Blocked != 1 || !b.oldReads(a) {
 			t.Errorf("%d messages are handled, want 2; release 0.2.0 reads the record: %v; ReadLag = %+v", b.count(), b.oldReads(a), lag)
 		}
-		natstest.Check(t, a.bucket.Raise(t.Context(), levelPendingKeys))
+		natstest.Check(t, a.bucket.RaiseLevel(t.Context(), levelPendingKeys))
 		b.checkBills(3)
 	})
 }

@@ -134,7 +134,7 @@ func (b *fixture) nodeOn(l *natstest.Link, pid string) *fabric.Node {
 	natstest.Check(b.t, err)
 	b.t.Cleanup(func() { n.Leave(natstest.Within(b.t, time.Minute)) })
 	if bucket := inside.Host(n).Session.Bucket(); bucket.Level() < b.level {
-		natstest.Check(b.t, bucket.Raise(natstest.Within(b.t, time.Minute), b.level))
+		natstest.Check(b.t, bucket.RaiseLevel(natstest.Within(b.t, time.Minute), b.level))
 	}
 	return n
 }

@@ -96,7 +96,7 @@ func (c *Consumer) pollStraggler(item workItem) (res workResult, ok bool) {
 	ctx, cancel := context.WithTimeout(c.ctx, requestTimeout)
 	defer cancel()
 	// A member stores the result before it leaves, so read them in the opposite order.
-	over, overErr := inside.Host(c.node).Session.Conclude(ctx, item.straggler.PID, item.straggler.Inc)
+	over, overErr := inside.Host(c.node).Session.PollOver(ctx, item.straggler.PID, item.straggler.Inc)
 	e, err := c.bucket.Get(ctx, consumerecord.StragglerResultKey(c.cfg.Group, item.straggler, item.seq))
 	if err != nil || (e.Value == nil || e.Foreign) && (!over || overErr != nil) {
 		return workResult{backoff: min(max(time.Since(item.queue.firstAttemptAt)/10, pollInterval), time.Second)}, true

@@ -143,13 +143,13 @@ func (c *candidacy) storeRank(m controlMsg) {
 // policy completes p for a campaign or a try with cfg. A try does not wait for the leader to go, so it does
 // not register with it.
 func (c *candidacy) policy(p lease.Policy, cfg Config) lease.Policy {
-	p.Near = c.watchesLeader
+	p.WatchesHolder = c.watchesLeader
 	if own := p.Delay; own != nil {
 		p.Delay = func() time.Duration { return max(own(), c.claimDelay()) }
 	} else {
 		p.Delay = c.claimDelay
 	}
-	if !p.Free {
+	if !p.NoWait {
 		c.cfg.Store(cfg)
 		p.Seen = c.holder.Store
 	}

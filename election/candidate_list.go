@@ -116,7 +116,7 @@ func (e *Election) requestWaiting(ctx context.Context, leader string) ([]waiting
 	if err := e.host.Messages.Publish(waitingSubject(e.node, leader, me), data); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, waitingRetryDelay+2*e.host.Session.Trip())
+	ctx, cancel := context.WithTimeout(ctx, waitingRetryDelay+2*e.host.Session.RoundTrip())
 	defer cancel()
 	msg, err := replies.NextMsgWithContext(ctx)
 	if err != nil {

@@ -85,9 +85,9 @@ func (e *Election) Campaign(ctx context.Context) (*Term, error) {
 // For a tool that people start by hand, join with [fabric.Config].Guest, so that killing it leaves no
 // warning about a failed member.
 func (e *Election) Try(ctx context.Context) (*Term, error) {
-	t, err := e.acquire(ctx, lease.Policy{Free: true})
+	t, err := e.acquire(ctx, lease.Policy{NoWait: true})
 	if errors.Is(err, ErrTaken) && e.host.Session.EndLapsed(ctx, e.key) {
-		t, err = e.acquire(ctx, lease.Policy{Free: true})
+		t, err = e.acquire(ctx, lease.Policy{NoWait: true})
 	}
 	if err != nil {
 		return nil, err
@@ -100,7 +100,7 @@ func (e *Election) Try(ctx context.Context) (*Term, error) {
 // rank applies.
 func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 	p.Grace, p.Lasting, p.Priority = e.cfg.Grace, e.cfg.HoldOnSuspend, e.cfg.Priority
-	p.Proof = e.cfg.Failover == Proof
+	p.WatchExit = e.cfg.Failover == Proof
 	router, err := routerOf(e.node, e.host)
 	if err != nil {
 		return nil, e.publicError(err)

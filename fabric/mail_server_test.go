@@ -207,7 +207,7 @@ func TestMailOnSlowNetwork(t *testing.T) {
 		if n := waitingMail(t, a, "b"); n != count {
 			t.Errorf("%d messages are stored, want %d", n, count)
 		}
-		if before.Hold.Left() <= 0 {
+		if before.Hold.TimeLeft() <= 0 {
 			t.Error("the sender has lost its lease")
 		}
 	})
@@ -242,8 +242,8 @@ func TestMailboxOnSlowNetwork(t *testing.T) {
 			t.Errorf("it took %v, want little more than %v", took, once)
 		}
 		expectNoMessage(t, b, 10*time.Second)
-		if before.Hold.Left() <= 0 || b.Stats().Repeated > 0 {
-			t.Errorf("the lease has %v left, and %d messages came twice", before.Hold.Left(), b.Stats().Repeated)
+		if before.Hold.TimeLeft() <= 0 || b.Stats().Repeated > 0 {
+			t.Errorf("the lease has %v left, and %d messages came twice", before.Hold.TimeLeft(), b.Stats().Repeated)
 		}
 	})
 }

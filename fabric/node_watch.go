@@ -40,7 +40,7 @@ func (n *Node) asyncError(err error, sub *nats.Subscription) {
 		if _, tap := n.taps.Load(sub); !tap { // a tap reports its own drops, in Traffic.Missed
 			n.overflowThrottle.do(func() {
 				n.cfg.Logger.Warn("a subscription overflowed; rereading the bucket", "pid", n.cfg.PID, "subject", sub.Subject)
-				n.bucket.Nudge()
+				n.bucket.ResyncWatches()
 			})
 		}
 	case errors.Is(err, nats.ErrMaxSubscriptionsExceeded):
@@ -84,8 +84,8 @@ func (n *Node) watchConn(cn *conn.Conn) {
 				n.events.add(Event{Kind: Reconnected})
 				n.evidence.Reconnected()
 				n.transport.outcomes.handleReconnect()
-				n.session.Poke()
-				n.bucket.Nudge()
+				n.session.RenewNow()
+				n.bucket.ResyncWatches()
 			case nats.CLOSED:
 				n.onConnClosed()
 				return

@@ -45,7 +45,7 @@ func (o *outcomeRouter) handleReply(from PID, t wire.Tag, data []byte) bool {
 	case wire.KindState, wire.KindNoLink:
 		return o.out.HandleLinkState(string(from), t, data)
 	case wire.KindMail:
-		o.mail.Acknowledged(string(from), t, call.Result{Kind: t.Kind, Data: data})
+		o.mail.HandleAck(string(from), t, call.Result{Kind: t.Kind, Data: data})
 		return true
 	case wire.KindNack:
 		return o.handleNack(from, t, data)
@@ -84,7 +84,7 @@ func (o *outcomeRouter) handleBounce(to PID, t wire.Tag) {
 			o.queries.fail(t, call.ErrBounced)
 		}
 	case t.Kind == wire.KindMail:
-		o.mail.Acknowledged(string(to), t, call.Result{Err: call.ErrBounced})
+		o.mail.HandleAck(string(to), t, call.Result{Err: call.ErrBounced})
 	}
 }
 
@@ -142,7 +142,7 @@ func (o *outcomeRouter) handleDenial(op, subject string) {
 		return
 	}
 	if to, from, ok := o.subj.ParseMail(subject); ok && from == string(o.cfg.pid) {
-		o.mail.Denied(to, &PermissionError{Op: op, Subject: subject})
+		o.mail.HandleDenial(to, &PermissionError{Op: op, Subject: subject})
 		return
 	}
 	if o.mailbox != nil && o.mailbox.Denied(subject) {

@@ -55,7 +55,7 @@ const bounceTimeout = 250 * time.Millisecond
 // probePeerLight is like probePeer, but costs only one message and no subscription, so that many nodes can
 // probe at once. If the server's 503 is late, it wrongly reports the process as connected.
 func (n *Node) probePeerLight(ctx context.Context, pid string) (bool, error) {
-	wait, cancel := context.WithTimeout(ctx, bounceTimeout+2*n.session.Trip())
+	wait, cancel := context.WithTimeout(ctx, bounceTimeout+2*n.session.RoundTrip())
 	defer cancel()
 	_, err := n.conn.NC.RequestWithContext(wait, n.subjects.Reply(pid, string(n.cfg.PID))+wire.Presence, nil)
 	switch {

@@ -66,24 +66,24 @@ func Raise(ctx context.Context, cfg Config, to int, dry bool) error {
 		if err := awaitLevel(ctx, a.bucket, to, dry); err != nil || dry {
 			return err
 		}
-		return a.bucket.Raise(ctx, to)
+		return a.bucket.RaiseLevel(ctx, to)
 	})
 }
 
 // awaitLevel returns nil when no process of a level below to has been seen for the longest lease. With dry,
 // it checks only once.
 func awaitLevel(ctx context.Context, bucket *kv.Bucket, to int, dry bool) error {
-	ticker := time.NewTicker(max(bucket.Longest()/4, 100*time.Millisecond))
+	ticker := time.NewTicker(max(bucket.MaxLease()/4, 100*time.Millisecond))
 	defer ticker.Stop()
 	for since := time.Now(); ; {
-		behind, gone, err := lease.Behind(ctx, bucket, to)
+		behind, gone, err := lease.FindBelowLevel(ctx, bucket, to)
 		switch {
 		case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil: // a slow server: retry
 		case err != nil:
 			return err
 		case behind != "" && !gone:
 			return raiseError{&LevelError{Fabric: bucket.Level(), Build: to, Behind: PID(behind)}}
-		case dry, time.Since(since) >= bucket.Longest():
+		case dry, time.Since(since) >= bucket.MaxLease():
 			return nil
 		}
 		select {

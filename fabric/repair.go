@@ -266,7 +266,7 @@ func (a adminConn) alivePIDs(ctx context.Context) (map[string]bool, error) {
 //
 // This is an administration function, which "fabric-node fabric edit --history" also offers.
 func Record(ctx context.Context, cfg Config, bytes int64) error {
-	return withAdminConn(ctx, cfg, "record", nil, func(a adminConn) error { return a.bucket.Record(ctx, bytes) })
+	return withAdminConn(ctx, cfg, "record", nil, func(a adminConn) error { return a.bucket.EnsureRecorder(ctx, bytes) })
 }
 
 // Lengthen makes the fabric allow leases as long as lease. Running members and jobs are not affected. If a
@@ -289,6 +289,6 @@ func Lengthen(ctx context.Context, cfg Config, lease time.Duration, dry bool) er
 		if err := a.bucket.Open(ctx); err != nil {
 			return err
 		}
-		return a.bucket.Lengthen(ctx, lease)
+		return a.bucket.RaiseMaxLease(ctx, lease)
 	})
 }

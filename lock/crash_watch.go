@@ -41,7 +41,7 @@ func (w *worker) watchBlockers(self lockrecord.Owner, b batch) {
 		return
 	}
 	if blockers := w.blockers(self); len(blockers) > 0 {
-		w.crashWatch.nextChoice = time.Now().Add(min(w.session.Lease(), w.bucket.Longest()) / 8)
+		w.crashWatch.nextChoice = time.Now().Add(min(w.session.Lease(), w.bucket.MaxLease()) / 8)
 		w.monitor(slices.DeleteFunc(blockers, func(e lockrecord.Entry) bool { return e.Owner == self }))
 	}
 }

@@ -133,7 +133,7 @@ func (m *manager) guestWait(ctx context.Context, inc uint64) (until time.Time, e
 		return until, nil
 	}
 	var wait time.Duration
-	if m.session.Lease() > m.bucket.Longest() {
+	if m.session.Lease() > m.bucket.MaxLease() {
 		err = m.reads.do(ctx, func() (err error) {
 			wait, err = m.session.GuestWait(ctx)
 			return err

@@ -62,7 +62,7 @@ func (m *manager) requestConfirmation(ctx context.Context, key string, entries [
 	if len(pids) == 0 {
 		return false
 	}
-	waitCtx, cancel := context.WithTimeout(ctx, confirmTimeout+confirmRoundTrips*m.session.Trip())
+	waitCtx, cancel := context.WithTimeout(ctx, confirmTimeout+confirmRoundTrips*m.session.RoundTrip())
 	defer cancel()
 	m.awaitReplies(waitCtx, pids, key+" "+signalConfirmed, func(pid string) {
 		m.ask(pid, key, signalConfirm)

@@ -32,7 +32,7 @@ func (m *manager) sweepLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-time.After(delay):
-		case <-m.bucket.Nudged():
+		case <-m.bucket.ResyncRequested():
 			_ = pause.For(ctx, reconnectSweepDelay+rand.N(reconnectSweepDelay))
 		}
 		if err := m.sweep(ctx); err != nil && ctx.Err() == nil {

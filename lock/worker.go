@@ -126,7 +126,7 @@ func (w *worker) pollInterval() time.Duration {
 	case blocked > 0:
 		return min(blocked, interval)
 	case !slices.ContainsFunc(w.admitted, (*request).waiting):
-		return min(w.session.Lease(), w.bucket.Longest()) / 2 // before waiters stop waiting for a deleted record's holders
+		return min(w.session.Lease(), w.bucket.MaxLease()) / 2 // before waiters stop waiting for a deleted record's holders
 	}
 	return interval
 }
@@ -167,7 +167,7 @@ func (w *worker) prepareRetry(ctx context.Context, err error, failures *int, too
 	case errors.Is(err, errMustRead):
 		return
 	case errors.Is(err, kv.ErrReplaced):
-		w.session.Poke() // the renewal fails too, and the session joins the new bucket
+		w.session.RenewNow() // the renewal fails too, and the session joins the new bucket
 	case errors.Is(err, kv.ErrRefused), errors.Is(err, kv.ErrBusy):
 		w.onConflict(ctx, took)
 		return

@@ -53,10 +53,10 @@ const maxMoveTime = 30 * time.Second
 // isMoving reports whether a group is waiting for live members to finish revoked work, and has not waited for long.
 func (s *snapshot) isMoving(v *roster.View) (moving bool) {
 	for _, m := range v.Members {
-		if m.Going != "" && !s.alive(m.PID, m.Inc) {
+		if m.Revoking != "" && !s.alive(m.PID, m.Inc) {
 			return false
 		}
-		moving = moving || m.Going != ""
+		moving = moving || m.Revoking != ""
 	}
 	return moving && s.now.Sub(s.groupViewStored[v.Key]) < maxMoveTime
 }

@@ -139,7 +139,7 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 			if !ok || status == nats.CLOSED {
 				return fabric.ErrConnClosed
 			}
-			w.bucket.Nudge()
+			w.bucket.ResyncWatches()
 		}
 	}
 }

@@ -161,7 +161,7 @@ func TestConsumeWithThreeCopiesOnly(t *testing.T) {
 	n := join(t, url, "a", func(c *fabric.Config) { c.Lease, c.NATS = clusterLease, []nats.Option{user} })
 	js := natstest.Must(n.JetStream(t.Context()))(t)
 	defer js.Conn().Close()
-	natstest.Check(t, inside.Host(n).Session.Bucket().Raise(natstest.Within(t, waitTimeout), level.Build))
+	natstest.Check(t, inside.Host(n).Session.Bucket().RaiseLevel(natstest.Within(t, waitTimeout), level.Build))
 	makeStreams(t, js, 3)
 	publishOrder(t, js, 0, 1)
 	c, err := consume.Join(natstest.Within(t, waitTimeout), n, consume.Config{Stream: "ORDERS", Group: "g", Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})

@@ -27,7 +27,7 @@ func TestLimitedCandidateCannotRunAnotherJob(t *testing.T) {
 	r := limitedToReports(t, 0)
 	ctx := natstest.Within(t, waitTimeout)
 	root := r.join("root")
-	natstest.Check(t, inside.Host(root).Session.Bucket().Raise(ctx, 4))
+	natstest.Check(t, inside.Host(root).Session.Bucket().RaiseLevel(ctx, 4))
 	host, limited := r.join("c1"), r.join("c2", func(c *fabric.Config) { c.Passive = true })
 	job := func(n *fabric.Node, name string) *election.Election {
 		return must(election.New(n, election.Config{Name: name}))

@@ -74,7 +74,7 @@ func deleteGroup(ctx context.Context, a *cli.App, name string) error {
 		return err
 	}
 	stop := a.IfSlow("making sure that the last members of %s have stopped, which takes their lease", name)
-	limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout+2*inside.Host(node).Session.Bucket().Longest())
+	limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout+2*inside.Host(node).Session.Bucket().MaxLease())
 	defer cancel()
 	err = balance.Delete(limited, node, name)
 	stop()

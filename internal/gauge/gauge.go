@@ -124,10 +124,10 @@ func (s *Source) Read() (all []Sample) {
 	add(MemberChanges, float64(changed.joined), "joined")
 	add(MemberChanges, float64(changed.left), "left")
 	add(MemberChanges, float64(changed.failed), "failed")
-	for name, leads := range host.Session.Leads() {
+	for name, leads := range host.Session.Elections() {
 		add(Leader, boolValue(leads), name)
 	}
-	for _, d := range host.Session.Duties() {
+	for _, d := range host.Session.GroupStatuses() {
 		add(GroupIndices, float64(d.Total), d.Group)
 		add(HeldIndices, float64(d.Held), d.Group)
 	}

@@ -159,8 +159,8 @@ func TestRecorderInTiers(t *testing.T) {
 				api(t, nc, "STREAM.CREATE."+name, jetstream.StreamConfig{Name: name})
 			}
 		}
-		err, got := b.Record(t.Context(), 0), int64(0)
-		if info, err := b.Recorder(t.Context()); err == nil {
+		err, got := b.EnsureRecorder(t.Context(), 0), int64(0)
+		if info, err := b.InspectRecorder(t.Context()); err == nil {
 			got = info.Config.MaxBytes
 		}
 		if got != tt.want || (err != nil) != (tt.want == 0) {

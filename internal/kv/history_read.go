@@ -128,9 +128,9 @@ func (b *Bucket) AfterOf(ctx context.Context, pattern string, seq uint64, since 
 	}
 }
 
-// Silence returns the time of the last write before this process opened the bucket, and the time of that
+// IdleBeforeOpen returns the time of the last write before this process opened the bucket, and the time of that
 // opening. Both are on the server's clock. They are zero if the bucket has not been opened.
-func (b *Bucket) Silence() (from, to time.Time) {
+func (b *Bucket) IdleBeforeOpen() (from, to time.Time) {
 	if info := b.infoAtOpen.Load(); info != nil {
 		return info.State.LastTime, info.TimeStamp
 	}

@@ -229,7 +229,7 @@ type reopenWait struct {
 // awaitOpen waits until the bucket that was created at created is open. It opens the bucket itself as soon
 // as that is safe, unless Config.NoOpen is set.
 func (b *Bucket) awaitOpen(ctx context.Context, created time.Time, made, rolled bool) error {
-	c := reopenWait{created: created, isCreator: made, newcomer: b.createdAt().IsZero(), probeAt: -1, since: time.Now(), wait: b.Longest()}
+	c := reopenWait{created: created, isCreator: made, newcomer: b.createdAt().IsZero(), probeAt: -1, since: time.Now(), wait: b.MaxLease()}
 	switch {
 	case made, rolled:
 		c.probeAt = 0
@@ -324,7 +324,7 @@ func (b *Bucket) writeOpen(ctx context.Context, rev uint64, created time.Time) e
 // encodeOpenRecord returns the record for the bucket that was created at created, with the longest lease
 // and the highest level that this process knows.
 func (b *Bucket) encodeOpenRecord(created time.Time) ([]byte, error) {
-	return json.Marshal(newOpenRecord(created, b.Longest(), max(b.Level(), level.Least(b.buildLevel()))))
+	return json.Marshal(newOpenRecord(created, b.MaxLease(), max(b.Level(), level.Least(b.buildLevel()))))
 }
 
 func (b *Bucket) markOpened(e Entry, r openRecord, connects uint64) error {

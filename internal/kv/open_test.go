@@ -24,8 +24,8 @@ func TestOpenCreatesWhatItChecks(t *testing.T) {
 		if took := time.Since(began); took > 10*time.Millisecond {
 			t.Errorf("the first Open took %v, want no wait", took)
 		}
-		if b.Longest() != ttl {
-			t.Errorf("Longest() = %v, want %v", b.Longest(), ttl)
+		if b.MaxLease() != ttl {
+			t.Errorf("Longest() = %v, want %v", b.MaxLease(), ttl)
 		}
 		info := api(t, nc, "STREAM.INFO."+stream, nil)
 		config := info["config"].(map[string]any)
@@ -174,8 +174,8 @@ func TestClosedBucketIsOpenedByAnother(t *testing.T) {
 		if took := time.Since(began); took < ttl || took > ttl+time.Second {
 			t.Errorf("opened %v after it was first seen closed, want one lease of %v", took, ttl)
 		}
-		if b.Longest() != ttl {
-			t.Errorf("Longest() = %v, want %v", b.Longest(), ttl)
+		if b.MaxLease() != ttl {
+			t.Errorf("Longest() = %v, want %v", b.MaxLease(), ttl)
 		}
 	})
 }
@@ -227,8 +227,8 @@ func TestLongerLeaseIsRefused(t *testing.T) {
 			t.Errorf("Open with a longer lease = %v, want a *LeaseError", err)
 		}
 		b, _, _ := opened(t, s, func(c *kv.Config) { c.Lease = time.Second })
-		if b.Longest() != ttl {
-			t.Errorf("Longest() of a process with a shorter lease = %v, want %v", b.Longest(), ttl)
+		if b.MaxLease() != ttl {
+			t.Errorf("Longest() of a process with a shorter lease = %v, want %v", b.MaxLease(), ttl)
 		}
 	})
 }
@@ -248,8 +248,8 @@ func TestNewcomerKeepsTheLeaseOfAClosedRecord(t *testing.T) {
 		if took := time.Since(began); took < longerLease || took > longerLease+time.Second {
 			t.Errorf("a newcomer opened the bucket after %v, want one longest lease of %v", took, longerLease)
 		}
-		if b.Longest() != longerLease {
-			t.Errorf("Longest() of the newcomer = %v, want %v", b.Longest(), longerLease)
+		if b.MaxLease() != longerLease {
+			t.Errorf("Longest() of the newcomer = %v, want %v", b.MaxLease(), longerLease)
 		}
 		if err := a.Open(within(t, time.Minute)); err != nil {
 			t.Errorf("Open of a member with a longer lease than the newcomer's = %v", err)
@@ -278,8 +278,8 @@ func TestMemberStatesTheLongestLeaseInANewBucket(t *testing.T) {
 		if took := time.Since(began); took < longerLease || took > longerLease+ttl {
 			t.Errorf("open after %v, want one longest lease of %v", took, longerLease)
 		}
-		if b.Longest() != longerLease {
-			t.Errorf("Longest() of the newcomer = %v, want %v", b.Longest(), longerLease)
+		if b.MaxLease() != longerLease {
+			t.Errorf("Longest() of the newcomer = %v, want %v", b.MaxLease(), longerLease)
 		}
 	})
 }

@@ -365,7 +365,7 @@ func TestPagesRecorded(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b := openWithPages(t, s, "a")
-		natstest.Check(t, b.Record(t.Context(), 0))
+		natstest.Check(t, b.EnsureRecorder(t.Context(), 0))
 		time.Sleep(time.Second)
 		began := time.Now()
 		var rev uint64

@@ -41,7 +41,7 @@ func (b *Bucket) raiseToMinLevel(ctx context.Context, now int) error {
 		return &LevelError{Fabric: now, Build: b.buildLevel(), Behind: behind}
 	}
 	if !b.cfg.NoOpen {
-		return b.Raise(ctx, least)
+		return b.RaiseLevel(ctx, least)
 	}
 	if err := pause.For(ctx, levelPollInterval); err != nil {
 		return fmt.Errorf("a candidate or an admin has to raise the fabric from level %d to %d, by joining: %w", now, least, err)
@@ -61,21 +61,21 @@ func (b *Bucket) findOlderProcess(ctx context.Context, lvl int) (string, error) 
 			return behind, err
 		}
 		if n == 0 {
-			b.logger.Info("waiting to see whether a process of an older release restarts: it cannot join once the level is raised", "pid", behind, "at_most", b.Longest())
+			b.logger.Info("waiting to see whether a process of an older release restarts: it cannot join once the level is raised", "pid", behind, "at_most", b.MaxLease())
 		}
 		if err := pause.Backoff(ctx, n); err != nil {
-			return "", fmt.Errorf("%s has just exited and supports only levels below %d: waiting up to %v to see whether it restarts: %w", behind, lvl, b.Longest(), err)
+			return "", fmt.Errorf("%s has just exited and supports only levels below %d: waiting up to %v to see whether it restarts: %w", behind, lvl, b.MaxLease(), err)
 		}
 	}
 }
 
-// Raise raises the fabric's protocol level to lvl. The caller must know that every process supports lvl.
-func (b *Bucket) Raise(ctx context.Context, lvl int) error {
+// RaiseLevel raises the fabric's protocol level to lvl. The caller must know that every process supports lvl.
+func (b *Bucket) RaiseLevel(ctx context.Context, lvl int) error {
 	return b.updateOpenRecord(ctx, func(r *openRecord) { r.set(r.lease(), max(r.level(), lvl)) })
 }
 
-// Lengthen makes the fabric allow leases as long as lease.
-func (b *Bucket) Lengthen(ctx context.Context, lease time.Duration) error {
+// RaiseMaxLease makes the fabric allow leases as long as lease.
+func (b *Bucket) RaiseMaxLease(ctx context.Context, lease time.Duration) error {
 	return b.updateOpenRecord(ctx, func(r *openRecord) { r.set(max(r.lease(), lease), r.level()) })
 }
 
@@ -112,7 +112,7 @@ func (b *Bucket) updateOpenRecord(ctx context.Context, change func(*openRecord))
 		if err != nil {
 			return err
 		}
-		value = RestOf(e.Value, r).Add(value)
+		value = UnknownFieldsOf(e.Value, r).Add(value)
 		if _, err = b.Put(ctx, Write{Key: bucketkey.Open, Value: value, GuardRev: e.Rev}); err == nil {
 			b.noteOpenRecord(next)
 			if _, err := b.cfg.Alone(ctx); err != nil {

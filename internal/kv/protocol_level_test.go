@@ -18,7 +18,7 @@ func TestLevels(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		member, _, link := opened(t, s)
 		admin, _, _ := opened(t, s)
-		if err := admin.Raise(t.Context(), 3); err != nil || member.Level() != 2 || admin.Level() != 3 {
+		if err := admin.RaiseLevel(t.Context(), 3); err != nil || member.Level() != 2 || admin.Level() != 3 {
 			t.Fatalf("Raise = %v, from level %d to %d, want from 2 to 3", err, member.Level(), admin.Level())
 		}
 		raised := get(t, admin, "b")
@@ -33,7 +33,7 @@ func TestLevels(t *testing.T) {
 		if e, ok := errors.AsType[*kv.LevelError](err); !ok || e.Fabric != 3 || e.Build != 2 {
 			t.Errorf("Open of a build of level 2 = %v, want a *LevelError at once", err)
 		}
-		if err := admin.Raise(t.Context(), 2); err != nil || admin.Level() != 3 || get(t, admin, "b").Rev != raised.Rev {
+		if err := admin.RaiseLevel(t.Context(), 2); err != nil || admin.Level() != 3 || get(t, admin, "b").Rev != raised.Rev {
 			t.Errorf("Raise(2) = %v and level %d: it fell, or was written for nothing", err, admin.Level())
 		}
 	})
@@ -88,15 +88,15 @@ func TestLengthen(t *testing.T) {
 		put(t, member, "b", strings.Replace(string(e.Value), "{", `{"later":[1],`, 1), e.Rev)
 		open(t, member)
 		admin, _, _ := opened(t, s)
-		natstest.Check(t, admin.Lengthen(t.Context(), longerLease))
+		natstest.Check(t, admin.RaiseMaxLease(t.Context(), longerLease))
 		opened(t, s, func(c *kv.Config) { c.Lease = longerLease })
 		if e := get(t, member, "b"); !strings.Contains(string(e.Value), `"later":[1]`) {
 			t.Errorf("b = %s, without what a later release had said", e.Value)
 		}
-		member.Suspect()
+		member.RecheckOpen()
 		put(t, member, "x", "{}", 0)
-		if member.Longest() != longerLease {
-			t.Errorf("Longest() of a member that looked = %v, want %v", member.Longest(), longerLease)
+		if member.MaxLease() != longerLease {
+			t.Errorf("Longest() of a member that looked = %v, want %v", member.MaxLease(), longerLease)
 		}
 	})
 }
@@ -105,7 +105,7 @@ func TestLengthen(t *testing.T) {
 func TestLevelNeverFalls(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		member, nc, _ := opened(t, s)
-		natstest.Check(t, member.Raise(t.Context(), 3))
+		natstest.Check(t, member.RaiseLevel(t.Context(), 3))
 		open(t, member)
 		deleteBucket(t, nc)
 		other, _ := connect(t, s)

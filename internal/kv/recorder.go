@@ -67,9 +67,9 @@ func (b *Bucket) recorderConfig(replicas int, size int64) jetstream.StreamConfig
 	}
 }
 
-// Recorder reads the state and the settings of the recorder's stream. The error wraps [ErrNoBucket] if there
+// InspectRecorder reads the state and the settings of the recorder's stream. The error wraps [ErrNoBucket] if there
 // is no recorder.
-func (b *Bucket) Recorder(ctx context.Context) (*jetstream.StreamInfo, error) {
+func (b *Bucket) InspectRecorder(ctx context.Context) (*jetstream.StreamInfo, error) {
 	info := new(jetstream.StreamInfo)
 	if err := b.callAPI(ctx, verbInfo+recorderOf(b.cfg.Name), "", info); err != nil {
 		return nil, fmt.Errorf("recorder of %s: %w", b.cfg.Name, err)
@@ -80,15 +80,15 @@ func (b *Bucket) Recorder(ctx context.Context) (*jetstream.StreamInfo, error) {
 // errTooFewStreams means that the account's limit leaves no stream for a recorder.
 var errTooFewStreams = errors.New("the account allows too few streams for a recorder in addition to those of durable messages: raise max_streams")
 
-// Record creates the recorder if there is none, and sets its size. If size is 0, a new recorder gets
+// EnsureRecorder creates the recorder if there is none, and sets its size. If size is 0, a new recorder gets
 // RecordBytes if that leaves enough space for other streams, and otherwise 1 MiB. If size is not 0, the
-// recorder gets that size, but at least 1 MiB, and Record fails if there is not enough space.
-func (b *Bucket) Record(ctx context.Context, size int64) error {
+// recorder gets that size, but at least 1 MiB, and EnsureRecorder fails if there is not enough space.
+func (b *Bucket) EnsureRecorder(ctx context.Context, size int64) error {
 	account, err := b.Account(ctx)
 	if err != nil {
 		return err
 	}
-	have, err := b.Recorder(ctx)
+	have, err := b.InspectRecorder(ctx)
 	if errors.Is(err, ErrNoBucket) {
 		have, err = b.createRecorder(ctx, account)
 	}
@@ -131,7 +131,7 @@ func (b *Bucket) createRecorder(ctx context.Context, account *jetstream.AccountI
 		return b.setRecorder(ctx, verbCreate, cfg)
 	})
 	if e := apiErrorOf(err); e != nil && e.ErrCode == codeNameInUse {
-		return b.Recorder(ctx) // another process has created it
+		return b.InspectRecorder(ctx) // another process has created it
 	}
 	return &jetstream.StreamInfo{Config: cfg}, err
 }
@@ -176,7 +176,7 @@ func (b *Bucket) setRecorder(ctx context.Context, verb string, cfg jetstream.Str
 // records. If replicas is not 0, the recorder gets that many replicas. With dry, it changes nothing. It
 // does nothing if there is no recorder, or if the user lacks the permission to read its settings.
 func (b *Bucket) RepairRecorder(ctx context.Context, replicas int, dry bool) ([]*ConfigError, error) {
-	info, err := b.Recorder(ctx)
+	info, err := b.InspectRecorder(ctx)
 	if errors.Is(err, ErrNoBucket) || errors.Is(err, ErrPermission) {
 		return nil, nil
 	}
@@ -212,7 +212,7 @@ func (b *Bucket) RepairRecorder(ctx context.Context, replicas int, dry bool) ([]
 // shrinkRecorder shrinks the recorder to minRecordBytes, so that there is space to create the bucket. It
 // reports whether it has freed any storage.
 func (b *Bucket) shrinkRecorder(ctx context.Context) bool {
-	info, err := b.Recorder(ctx)
+	info, err := b.InspectRecorder(ctx)
 	if err != nil || info.Config.MaxBytes <= minRecordBytes {
 		return false
 	}

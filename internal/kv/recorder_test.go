@@ -22,8 +22,8 @@ func TestRecorder(t *testing.T) {
 		if _, err := b.Last(t.Context(), time.Now(), "v.>"); !errors.Is(err, kv.ErrNoRecorder) {
 			t.Errorf("without a recorder: %v", err)
 		}
-		natstest.Check(t, b.Record(t.Context(), 0))
-		info, err := b.Recorder(t.Context())
+		natstest.Check(t, b.EnsureRecorder(t.Context(), 0))
+		info, err := b.InspectRecorder(t.Context())
 		if err != nil || info.Config.MaxBytes != kv.RecordBytes || info.Config.Compression != jetstream.NoCompression {
 			t.Errorf("the recorder is %+v, %v", info, err)
 		}
@@ -70,12 +70,12 @@ func TestRecorderLeavesRoom(t *testing.T) {
 	for _, c := range []struct{ store, want int64 }{{1 << 30, kv.RecordBytes}, {460 << 20, 1 << 20}} {
 		s := natstest.Start(t, func(o *server.Options) { o.JetStreamMaxStore = c.store })
 		b, nc, _ := opened(t, s)
-		natstest.Check(t, b.Record(t.Context(), 0))
-		if info, err := b.Recorder(t.Context()); err != nil || info.Config.MaxBytes != c.want {
+		natstest.Check(t, b.EnsureRecorder(t.Context(), 0))
+		if info, err := b.InspectRecorder(t.Context()); err != nil || info.Config.MaxBytes != c.want {
 			t.Errorf("with %d MiB the recorder has %v, %v", c.store>>20, info, err)
 		}
 		// A person has given it all there is, and then the bucket is lost.
-		natstest.Check(t, b.Record(t.Context(), c.store-2<<20))
+		natstest.Check(t, b.EnsureRecorder(t.Context(), c.store-2<<20))
 		api(t, nc, "STREAM.DELETE."+stream, nil)
 		if err := newHandle(t, nc).Open(within(t, time.Minute)); err != nil {
 			t.Errorf("with %d MiB the bucket was not recreated: %v", c.store>>20, err)
@@ -88,7 +88,7 @@ func TestRecorderOfMany(t *testing.T) {
 	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b, _, _ := opened(t, s)
-		natstest.Check(t, b.Record(t.Context(), 0))
+		natstest.Check(t, b.EnsureRecorder(t.Context(), 0))
 		const many = 1500
 		for i := range many {
 			put(t, b, fmt.Sprint("c.e.", i), fmt.Sprint(i), 0)
@@ -115,8 +115,8 @@ func TestRecorderOfMany(t *testing.T) {
 // changes.
 func TestRepairRecorder(t *testing.T) {
 	b, nc, _ := opened(t, natstest.Start(t))
-	natstest.Check(t, b.Record(t.Context(), 0))
-	info := natstest.Must(b.Recorder(t.Context()))(t)
+	natstest.Check(t, b.EnsureRecorder(t.Context(), 0))
+	info := natstest.Must(b.InspectRecorder(t.Context()))(t)
 	old := info.Config
 	api(t, nc, "STREAM.DELETE."+old.Name, nil)
 	old.Compression = jetstream.S2Compression

@@ -41,8 +41,8 @@ func (b *Bucket) Repair(ctx context.Context, replicas int, dry bool) ([]*ConfigE
 	return found, b.awaitReplicas(ctx) // even without differences, because an earlier Repair may have added replicas
 }
 
-// Admitted returns the longest lease that the bucket allows, or 0 if nobody has opened it.
-func (b *Bucket) Admitted(ctx context.Context) (time.Duration, error) {
+// ReadMaxLease returns the longest lease that the bucket allows, or 0 if nobody has opened it.
+func (b *Bucket) ReadMaxLease(ctx context.Context) (time.Duration, error) {
 	e, err := b.Get(ctx, bucketkey.Open)
 	r, ok := parseOpen(e)
 	if err != nil || !ok {

@@ -61,7 +61,7 @@ func (b *Bucket) checkRollback(ctx context.Context, key string, rev, before uint
 }
 
 // checkNotClosed checks that the bucket has not been closed since this process opened it. It reads the
-// bucket only after [Bucket.Suspect] or a reconnect. The check is needed because another process may have
+// bucket only after [Bucket.RecheckOpen] or a reconnect. The check is needed because another process may have
 // detected a rollback and used up the missing revisions, after which no revision shows the loss. If the
 // bucket was closed, the error wraps [ErrReplaced] and [ErrRefused]. If the read fails, it wraps
 // [ErrUnknown].
@@ -114,9 +114,9 @@ func (b *Bucket) checkNotRolledBack() error {
 // new connection, whereas a callback would run too late.
 func (b *Bucket) reconnects() uint64 { return b.nc.Stats().Reconnects }
 
-// Suspect makes the next write check whether the bucket was closed since this process opened it. Call it
+// RecheckOpen makes the next write check whether the bucket was closed since this process opened it. Call it
 // when another process signals everyone to check.
-func (b *Bucket) Suspect() {
+func (b *Bucket) RecheckOpen() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mustCheckClosed = true

@@ -93,8 +93,8 @@ func NeedsOf(bucket, domain string) Needs {
 // result matches the subjects of all its keys.
 func (n Needs) Write(key string) string { return n.prefix + key }
 
-// ManyAnswers reports whether a request to subject can get more than one reply.
-func ManyAnswers(subject string) bool { return strings.Contains(subject, "."+verbNext) }
+// HasManyReplies reports whether a request to subject can get more than one reply.
+func HasManyReplies(subject string) bool { return strings.Contains(subject, "."+verbNext) }
 
 // MailNeeds are the subjects that a process publishes to in order to use the streams of durable messages
 // (internal/mail), in addition to those of the messages themselves.

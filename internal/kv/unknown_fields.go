@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// A Rest holds the fields of a record that this build does not know, because a later release added them. A
+// A UnknownFields holds the fields of a record that this build does not know, because a later release added them. A
 // process that rewrites a shared record must preserve them.
-type Rest []byte
+type UnknownFields []byte
 
-// RestOf returns those fields of the JSON object value that the struct r does not have.
-func RestOf(value []byte, r any) Rest {
+// UnknownFieldsOf returns those fields of the JSON object value that the struct r does not have.
+func UnknownFieldsOf(value []byte, r any) UnknownFields {
 	fields := map[string]json.RawMessage{}
 	if json.Unmarshal(value, &fields) != nil {
 		return nil
@@ -30,7 +30,7 @@ func RestOf(value []byte, r any) Rest {
 
 // Add returns the JSON object value with the fields of r added. value must have at least one field. Add may
 // overwrite value.
-func (r Rest) Add(value []byte) []byte {
+func (r UnknownFields) Add(value []byte) []byte {
 	if len(r) == 0 {
 		return value
 	}

@@ -175,7 +175,7 @@ func (c *watchCache) set(e Entry) {
 // run resyncs about every Reread, and after each Nudge, until ctx ends.
 func (c *watchCache) run(ctx context.Context) {
 	for tries := 0; ctx.Err() == nil; {
-		nudged := c.b.Nudged()
+		nudged := c.b.ResyncRequested()
 		err := c.refresh(ctx)
 		if err != nil {
 			if tries == 0 {

@@ -101,7 +101,7 @@ func (c *watchCache) keysToReread(l listing, read []Entry, began time.Time, comp
 	for _, e := range read {
 		done[e.Key] = true
 	}
-	lately := began.Add(-max(Reread, c.b.Longest()/2))
+	lately := began.Add(-max(Reread, c.b.MaxLease()/2))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, key := range l.keys {

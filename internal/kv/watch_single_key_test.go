@@ -184,7 +184,7 @@ func TestSinglesAfterAReconnect(t *testing.T) {
 		back := nc.StatusChanged(nats.CONNECTED)
 		link.Heal()
 		<-back
-		b.Nudge()
+		b.ResyncWatches()
 		for i := range manyKeys {
 			if took := all.await(i, maxRereadInterval, "y"); took > 500*time.Millisecond {
 				t.Fatalf("%s: known %v after the reconnect, want it read at once", all.key(i), took)

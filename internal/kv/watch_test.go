@@ -246,7 +246,7 @@ func TestWatchAfterAReconnect(t *testing.T) {
 		back := nc.StatusChanged(nats.CONNECTED)
 		link.Heal()
 		<-back
-		b.Nudge()
+		b.ResyncWatches()
 		if took := m.await(maxRereadInterval, map[string]string{"s.a": "1"}); took > 250*time.Millisecond {
 			t.Errorf("known %v after the reconnect, want it read at once", took)
 		}
@@ -287,7 +287,7 @@ func TestWatchReadsAllAgainAfterAFailure(t *testing.T) {
 		m.await(time.Second, map[string]string{"s.a": "1", "s.b": "1"})
 		time.Sleep(4 * maxRereadInterval)
 		fails.Store(true)
-		b.Nudge()
+		b.ResyncWatches()
 		time.Sleep(2 * time.Second)
 		if fails.Load() {
 			t.Error("no read has failed")
@@ -311,7 +311,7 @@ func TestWatchBelievesADeletionThatIsNewer(t *testing.T) {
 		m.await(time.Second, map[string]string{"s.a": "1"})
 		natstest.Remove(t, nc, "$KV.fab_test_production.s.a")
 		for range 2 { // both readings come soon after the record was learned
-			b.Nudge()
+			b.ResyncWatches()
 			time.Sleep(kv.Reread * 9 / 10)
 		}
 		m.await(maxRereadInterval, map[string]string{})
@@ -375,7 +375,7 @@ func TestWatchSome(t *testing.T) {
 		if !w.Has("k.3") || w.Has("k.4") {
 			t.Error("Has does not tell what is known")
 		}
-		w.Ask("k.4")
+		w.RequestRead("k.4")
 		want["k.4"] = "v"
 		m.await(time.Second, want)
 		put(t, b, "k.5", "new", revs["k.5"])
@@ -400,7 +400,7 @@ func TestAskDuringOutage(t *testing.T) {
 		stop := s.Intercept("$JS.API.STREAM.MSG.GET.KV_fab_test_production", func([]byte) []byte {
 			return []byte(`{"error":{"code":503,"err_code":10008}}`)
 		})
-		w.Ask("k.4")
+		w.RequestRead("k.4")
 		time.Sleep(time.Second)
 		stop()
 		m.await(time.Second, map[string]string{"k.4": "v"})
@@ -462,7 +462,7 @@ func TestWatchRereadsWhatIsQuiet(t *testing.T) {
 			if loud, quiet := counted(); loud != 0 || quiet < 4 || quiet > 6 {
 				t.Errorf("of %d keys, in %v: what was told was read %d times, and what was quiet %d times, want 0 and 5", of.keys, 6*of.every, loud, quiet)
 			}
-			b.Nudge()
+			b.ResyncWatches()
 			pass(maxRereadInterval)
 			if loud, quiet := counted(); loud != 1 || quiet != 1 {
 				t.Errorf("of %d keys, after a nudge: read %d and %d times, want all once", of.keys, loud, quiet)

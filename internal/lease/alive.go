@@ -107,17 +107,17 @@ func AliveSessions(ctx context.Context, b *kv.Bucket) ([]SessionRecord, error) {
 	return alive, err
 }
 
-// Behind returns the PID of a process that does not support the protocol level lvl, or "" if there is none.
+// FindBelowLevel returns the PID of a process that does not support the protocol level lvl, or "" if there is none.
 // gone is true if all such processes have exited, but within the longest lease, so they may be restarting.
 // A process that exited more than a minute ago is not found, because its session record has expired.
-func Behind(ctx context.Context, b *kv.Bucket, lvl int) (pid string, gone bool, err error) {
+func FindBelowLevel(ctx context.Context, b *kv.Bucket, lvl int) (pid string, gone bool, err error) {
 	all, err := readProcesses(ctx, b)
 	for _, p := range all {
 		switch {
 		case level.Of(p.Level) >= lvl:
 		case p.alive:
 			return p.PID, false, err
-		case p.held && p.age < 2*p.Lease(), p.age < b.Longest():
+		case p.held && p.age < 2*p.Lease(), p.age < b.MaxLease():
 			pid, gone = p.PID, true
 		}
 	}

@@ -21,13 +21,13 @@ func TestOlderProcessBlocksLevel(t *testing.T) {
 		b := opened(t, nc)
 		is := func(when, pid string, gone bool) {
 			t.Helper()
-			if got, gotGone, err := lease.Behind(t.Context(), b, level.Build+1); err != nil || got != pid || gotGone != gone {
+			if got, gotGone, err := lease.FindBelowLevel(t.Context(), b, level.Build+1); err != nil || got != pid || gotGone != gone {
 				t.Errorf("%s: Behind = %q, %v, %v, want %q, %v", when, got, gotGone, err, pid, gone)
 			}
 		}
 		is("nobody was there", "", false)
 		left, killed := start(t, s, "left"), start(t, s, "killed")
-		if pid, gone, err := lease.Behind(t.Context(), b, level.Build); pid != "" || gone || err != nil {
+		if pid, gone, err := lease.FindBelowLevel(t.Context(), b, level.Build); pid != "" || gone || err != nil {
 			t.Errorf("%q is behind its own level: %v, %v", pid, gone, err)
 		}
 		leave(t, left)

@@ -69,12 +69,12 @@ func (c *Challenger) awaitRenewalOrExpiry(ctx context.Context) error {
 
 // LongestWait returns how long it takes until every lease that is no longer renewed has expired, if it is not longer
 // than the fabric's longest lease or than this session's.
-func (s *Session) LongestWait() time.Duration { return expiryWait(max(s.b.Longest(), s.cfg.Lease)) }
+func (s *Session) LongestWait() time.Duration { return expiryWait(max(s.b.MaxLease(), s.cfg.Lease)) }
 
 // GuestWait returns how much longer a guest with this session's lease may trust something that it got from a lost or
 // rolled-back bucket. Such a bucket stays closed only for the fabric's longest lease, which a guest may exceed.
 func (s *Session) GuestWait(ctx context.Context) (time.Duration, error) {
-	if s.cfg.Lease <= s.b.Longest() {
+	if s.cfg.Lease <= s.b.MaxLease() {
 		return 0, nil
 	}
 	open, err := s.b.Get(ctx, bucketkey.Open)

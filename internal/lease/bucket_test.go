@@ -148,7 +148,7 @@ func TestClaimOfAPIDIsRemoved(t *testing.T) {
 func TestForeignClaimOfAPID(t *testing.T) {
 	for name, wait := range map[string]func(ctx context.Context, b *proc, inc uint64) error{
 		"Near": func(ctx context.Context, b *proc, _ uint64) error {
-			_, err := b.Claim("c.e.x").AcquireBy(ctx, lease.Policy{Near: func() (bool, <-chan struct{}) { return false, nil }})
+			_, err := b.Claim("c.e.x").AcquireBy(ctx, lease.Policy{WatchesHolder: func() (bool, <-chan struct{}) { return false, nil }})
 			return err
 		},
 		"Free": func(ctx context.Context, b *proc, _ uint64) error {
@@ -157,7 +157,7 @@ func TestForeignClaimOfAPID(t *testing.T) {
 		},
 		"Conclude": func(ctx context.Context, b *proc, inc uint64) error {
 			for {
-				if over, err := b.Conclude(ctx, "a", inc); over || err != nil {
+				if over, err := b.PollOver(ctx, "a", inc); over || err != nil {
 					return err
 				}
 				time.Sleep(time.Second)
@@ -206,7 +206,7 @@ func TestClaimOfAPIDIsOlderThanItsIncarnation(t *testing.T) {
 		hold := held(t, b)
 		lost := hold.Incarnation // of a, in the part that is missing
 		for range 60 {
-			if over, err := b.Conclude(t.Context(), "a", lost); over || err != nil {
+			if over, err := b.PollOver(t.Context(), "a", lost); over || err != nil {
 				return
 			}
 			time.Sleep(time.Second)

@@ -136,7 +136,7 @@ func (w *candidate) newerRecord(e kv.Entry) (kv.Entry, bool) {
 // incarnation when the lease expires. With Policy.Depose, evidence of a crash counts as the end.
 func (w *candidate) awaitHolderEnd(ctx context.Context, e kv.Entry, r ClaimRecord) (over bool, _ kv.Entry, err error) {
 	s := w.c.s
-	if w.policy.Free {
+	if w.policy.NoWait {
 		pid, err := s.b.Get(ctx, bucketkey.PIDClaim(r.PID))
 		switch {
 		case err != nil:
@@ -162,11 +162,11 @@ func (w *candidate) awaitHolderChange(ctx context.Context, e kv.Entry, r ClaimRe
 	w.c.seesVacancy.Store(false)
 	defer w.c.seesVacancy.Store(true)
 	near, nearChanged := true, (<-chan struct{})(nil)
-	if w.policy.Near != nil {
-		near, nearChanged = w.policy.Near()
+	if w.policy.WatchesHolder != nil {
+		near, nearChanged = w.policy.WatchesHolder()
 	}
 	var exited <-chan struct{}
-	if near && w.policy.Proof {
+	if near && w.policy.WatchExit {
 		if exit := w.watchExit(r); exit != nil {
 			exited = exit.done
 		}
@@ -209,12 +209,12 @@ func (w *candidate) deferToOthers(ctx context.Context, e kv.Entry, r ClaimRecord
 		wait = handoverWindow
 	}
 	if e.Value == nil && e.Rev > 0 { // the record was deleted, and its holder may still be working
-		mustWait, wait = true, expiryWait(w.c.s.b.Longest())
+		mustWait, wait = true, expiryWait(w.c.s.b.MaxLease())
 	}
 	if w.policy.Delay != nil && r.To != w.c.s.cfg.PID {
 		wait += w.policy.Delay()
 	}
-	if wait <= 0 || w.policy.Free && !mustWait {
+	if wait <= 0 || w.policy.NoWait && !mustWait {
 		return false, e, nil
 	}
 	if err := w.watchClaim(ctx); err != nil {
@@ -245,14 +245,14 @@ func (s *Session) joinEndWait(pid string, inc uint64, ends bool) (e *sharedWait,
 	return s.joinSharedWait(waitKey{waitForEnd, pid, inc}, func(ctx context.Context) error { return s.awaitEnd(ctx, pid, inc) })
 }
 
-// Conclude reports whether incarnation inc of pid is over. It is for callers that poll.
+// PollOver reports whether incarnation inc of pid is over. It is for callers that poll.
 //
 // The PID's claim may be missing: it expires some time after the process has left or crashed (see
 // leftPIDTTL and deadPIDTTL), and an operator can delete or overwrite it. After a rollback of the bucket,
 // the claim may also be older than inc. No record then says that the incarnation is over, and absence
-// proves nothing. So Conclude starts a challenger in the background, which ends the incarnation after the
+// proves nothing. So PollOver starts a challenger in the background, which ends the incarnation after the
 // fabric's longest lease.
-func (s *Session) Conclude(ctx context.Context, pid string, inc uint64) (over bool, err error) {
+func (s *Session) PollOver(ctx context.Context, pid string, inc uint64) (over bool, err error) {
 	e, err := s.b.Get(ctx, bucketkey.PIDClaim(pid))
 	if err == nil && (!isPID(e) || e.Rev < inc) {
 		s.joinEndWait(pid, inc, true) // leave is never called, so the wait runs until the incarnation is over

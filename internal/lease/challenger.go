@@ -46,7 +46,7 @@ func (c *Challenger) See(e kv.Entry) (renewed bool) {
 	}
 	// If the record is absent, foreign or of another incarnation, the lease is unknown, so assume the
 	// fabric's longest.
-	lease := c.s.b.Longest()
+	lease := c.s.b.MaxLease()
 	r, err := ParseSession(e)
 	alive := err == nil && r.Inc == c.inc
 	if alive {
@@ -190,7 +190,7 @@ func (c *Challenger) awaitExpiry(ctx context.Context, alive func() error) error 
 		if errors.Is(c.lastErr, kv.ErrPermission) || errors.Is(c.lastErr, kv.ErrReplaced) {
 			return c.lastErr
 		}
-		if (vanished || errors.Is(c.lastErr, kv.ErrNoBucket)) && s.b.Gone(ctx) {
+		if (vanished || errors.Is(c.lastErr, kv.ErrNoBucket)) && s.b.IsLost(ctx) {
 			return fmt.Errorf("%w while waiting for another process's lease", kv.ErrReplaced)
 		}
 		timer.Reset(wait)

@@ -37,7 +37,7 @@ func (s *Session) EndLapsed(ctx context.Context, key string) bool {
 	}
 	lease := last.Lease()
 	if last.Inc != r.Inc {
-		lease = s.b.Longest()
+		lease = s.b.MaxLease()
 	}
 	s.cfg.Logger.Warn("the last holder seems to have crashed: waiting one lease to make sure", "pid", r.PID, "key", key, "lease", lease)
 	ctx, cancel = context.WithTimeout(ctx, 2*lease+lapseCheckTimeout) // in case the server becomes unavailable

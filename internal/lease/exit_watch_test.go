@@ -59,7 +59,7 @@ func TestExitWatchSurvivesQueueChange(t *testing.T) {
 		var mu sync.Mutex // guards again
 		again := make(chan struct{})
 		next := natstest.Go(func() error {
-			_, err := b.Claim("c.e.x").AcquireBy(t.Context(), lease.Policy{Proof: true, Near: func() (bool, <-chan struct{}) {
+			_, err := b.Claim("c.e.x").AcquireBy(t.Context(), lease.Policy{WatchExit: true, WatchesHolder: func() (bool, <-chan struct{}) {
 				mu.Lock()
 				defer mu.Unlock()
 				return true, again
@@ -114,7 +114,7 @@ func lateExitWatch(t *testing.T, s *natstest.Server, cut func(*natstest.Link), l
 	kernels := []*fakeKernel{{end: make(chan struct{})}, {end: make(chan struct{})}}
 	for i, p := range []*proc{b, c} {
 		p.AwaitExitBy(kernels[i].awaitExit)
-		wg.Go(func() { p.Claim("c.e.x").AcquireBy(ctx, lease.Policy{Proof: true}) })
+		wg.Go(func() { p.Claim("c.e.x").AcquireBy(ctx, lease.Policy{WatchExit: true}) })
 	}
 	synctest.Wait()
 	a.crash()

@@ -85,7 +85,7 @@ func (t *FailureTracker) setCount(count int, text string) {
 	if is {
 		list.failing = append(list.failing, t)
 	}
-	t.s.Poke()
+	t.s.RenewNow()
 }
 
 // ProgramFailed records that the process is about to leave because the program that it runs has failed. Leave then

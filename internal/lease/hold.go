@@ -48,8 +48,8 @@ func (h *Hold) Valid(grace time.Duration) bool {
 	return !h.ended.Load() && h.timeLeft(grace) > 0
 }
 
-// Left returns how long the hold stays valid without another renewal, or 0 if it has ended.
-func (h *Hold) Left() time.Duration {
+// TimeLeft returns how long the hold stays valid without another renewal, or 0 if it has ended.
+func (h *Hold) TimeLeft() time.Duration {
 	if h.ended.Load() {
 		return 0
 	}

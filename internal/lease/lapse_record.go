@@ -90,7 +90,7 @@ func (s *Session) writeLapse(hold *Hold, r LapseRecord, length time.Duration) er
 	}
 	r.To = now.Add(-s.cfg.Clock.Since(ended)).UTC()
 	r.From = r.To.Add(-length)
-	return s.Want(ctx, r.Key, hold.Incarnation, encode(r), lapseTTL)
+	return s.PutAsIncarnation(ctx, r.Key, hold.Incarnation, encode(r), lapseTTL)
 }
 
 // leaseEndTime returns when the lease of incarnation inc expired or would have expired, on the server's
@@ -102,8 +102,8 @@ func (s *Session) leaseEndTime(last kv.Entry, inc uint64) (at time.Time, quiet b
 	if r, err := ParseSession(last); err == nil && r.Inc == inc && !last.Stored.IsZero() {
 		return last.Stored.Add(r.Lease()).UTC(), false
 	}
-	from, to := s.b.Silence()
-	at = from.Add(s.b.Longest()).UTC()
+	from, to := s.b.IdleBeforeOpen()
+	at = from.Add(s.b.MaxLease()).UTC()
 	// A session record that has expired by now was last renewed before this process started, unless this
 	// process is older than the record's TTL.
 	if last.Value != nil || !at.Before(to) || time.Since(s.startedAt) > sessionTTL(0) {

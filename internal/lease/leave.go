@@ -58,7 +58,7 @@ func (s *Session) writeRelease(ctx context.Context, key string, rev uint64, valu
 			refused = time.Now()
 		}
 		e, readErr := s.b.Get(ctx, key)
-		if readErr == nil && e.Rev > rev || s.b.Lost(ctx, rev) || !refused.IsZero() && time.Since(refused) > 2*s.cfg.Lease {
+		if readErr == nil && e.Rev > rev || s.b.LostSince(ctx, rev) || !refused.IsZero() && time.Since(refused) > 2*s.cfg.Lease {
 			return nil
 		}
 		if n == 0 && refused.IsZero() {

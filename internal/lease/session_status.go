@@ -6,10 +6,10 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 )
 
-// Leads returns the elections in which the process is a candidate or the leader. The value is true if the
+// Elections returns the elections in which the process is a candidate or the leader. The value is true if the
 // process leads at this moment, by its clock. An election that the process enters only occasionally, such
 // as that of a job, is missing in between.
-func (s *Session) Leads() map[string]bool {
+func (s *Session) Elections() map[string]bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := map[string]bool{}
@@ -24,9 +24,9 @@ func (s *Session) Leads() map[string]bool {
 	return all
 }
 
-// Left returns how long the lease stays valid if no further renewal is acknowledged. It is 0 if the session
+// TimeLeft returns how long the lease stays valid if no further renewal is acknowledged. It is 0 if the session
 // is not held.
-func (s *Session) Left() time.Duration {
+func (s *Session) TimeLeft() time.Duration {
 	if st := s.state.Get(); st.Hold != nil && st.Hold.Valid(0) {
 		return max(st.Hold.timeLeft(0), 0)
 	}

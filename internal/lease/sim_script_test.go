@@ -227,8 +227,8 @@ func TestLateAnswersCount(t *testing.T) {
 			return true
 		})
 		time.Sleep(time.Minute)
-		if a.Losses() != 0 || a.Trip() < trip {
-			t.Errorf("the lease was lost %d times, and a renewal takes %v; want no loss with %v", a.Losses(), a.Trip(), trip)
+		if a.Losses() != 0 || a.RoundTrip() < trip {
+			t.Errorf("the lease was lost %d times, and a renewal takes %v; want no loss with %v", a.Losses(), a.RoundTrip(), trip)
 		}
 		a.Fail(nats.ErrConnectionClosed)
 		natstest.Check(t, a.Leave(t.Context()))

@@ -188,8 +188,8 @@ func (w *simWorld) runProcess(p *simProc, r *rand.Rand) {
 // serveOpenSignal does for a session what a node does: it answers nobody who asks whether it is
 // alone, but looks; and reads again when the connection is back.
 func (w *simWorld) serveOpenSignal(p *simProc, nc *nats.Conn, b *kv.Bucket, s *lease.Session) error {
-	nc.SetReconnectHandler(func(*nats.Conn) { s.Poke(); b.Nudge() })
-	_, err := nc.Subscribe(simSignal, func(*nats.Msg) { b.Suspect(); s.Poke() })
+	nc.SetReconnectHandler(func(*nats.Conn) { s.RenewNow(); b.ResyncWatches() })
+	_, err := nc.Subscribe(simSignal, func(*nats.Msg) { b.RecheckOpen(); s.RenewNow() })
 	return err
 }
 
@@ -198,13 +198,13 @@ func (w *simWorld) campaign(p *simProc, s *lease.Session, name string, r *rand.R
 	for n := 0; p.ctx.Err() == nil && s.Leaving().Err() == nil; n++ {
 		ctx, cancel := context.WithTimeout(p.ctx, time.Duration(1+r.IntN(40))*time.Second)
 		policy := lease.Policy{
-			Grace: time.Duration(r.IntN(3)) * 300 * time.Millisecond, Lasting: r.IntN(3) == 0, Free: r.IntN(6) == 0,
+			Grace: time.Duration(r.IntN(3)) * 300 * time.Millisecond, Lasting: r.IntN(3) == 0, NoWait: r.IntN(6) == 0,
 			Priority: r.IntN(3),
 		}
 		key := bucketkey.Election(name)
 		if name == simRoster {
 			after := time.Duration(r.ExpFloat64() * float64(8*time.Second))
-			key, policy = bucketkey.RosterClaim(name), lease.Policy{Free: policy.Free}
+			key, policy = bucketkey.RosterClaim(name), lease.Policy{NoWait: policy.NoWait}
 			policy.Depose = func(ctx context.Context, _ lease.Holder) error { return pause.For(ctx, after) }
 		}
 		g, err := s.Claim(key).AcquireBy(ctx, policy)

@@ -63,7 +63,7 @@ func (s *Session) takePID(ctx context.Context) (uint64, error) {
 				if err := s.awaitPreviousHolder(ctx, e, r); err != nil {
 					return 0, err
 				}
-				s.b.Suspect() // the bucket may have been recreated during the wait, and this process gets no signals yet
+				s.b.RecheckOpen() // the bucket may have been recreated during the wait, and this process gets no signals yet
 				continue
 			}
 			prev = r.State
@@ -120,7 +120,7 @@ func (s *Session) leaseOf(e kv.Entry) time.Duration {
 	if r, err := ParseSession(e); err == nil {
 		return r.Lease()
 	}
-	return s.b.Longest()
+	return s.b.MaxLease()
 }
 
 // awaitPreviousHolder waits until the incarnation that has the PID is over. claim is the entry of r. If
@@ -191,7 +191,7 @@ func (s *Session) writeFirstSession(ctx context.Context, inc uint64) (*Hold, err
 		if denied || errors.Is(err, kv.ErrRefused) || ctx.Err() != nil {
 			return nil, err
 		}
-		if s.b.Vanished(ctx, n, err) {
+		if s.b.IsLostAfterFailure(ctx, n, err) {
 			return nil, fmt.Errorf("%w: %w", kv.ErrReplaced, err)
 		}
 		if err := pause.Backoff(ctx, n); err != nil {

@@ -40,8 +40,8 @@ type Request struct {
 	// Kind and Parts say how the member expects the group to divide its work.
 	Kind  string `json:"kind,omitempty"`
 	Parts int    `json:"parts,omitempty"`
-	// Stay numbers the memberships of one incarnation.
-	Stay uint64 `json:"stay,omitempty"`
+	// Membership numbers the memberships of one incarnation.
+	Membership uint64 `json:"stay,omitempty"`
 }
 
 // Parse decodes a record. ok is false if there is none, or if natsfabric did not write it.

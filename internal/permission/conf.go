@@ -187,7 +187,7 @@ func (w *confWriter) exports(users []User, list []fabric.Permissions) {
 	w.open("exports: [")
 	for _, s := range services {
 		response := ""
-		if many[s] || kv.ManyAnswers(s) {
+		if many[s] || kv.HasManyReplies(s) {
 			response = "response: stream, "
 		}
 		w.line("{ service: %q, %saccounts: [%s] }", s, response, strings.Join(allowed[s], ", "))

@@ -8,8 +8,8 @@ import (
 )
 
 func TestDivisionOf(t *testing.T) {
-	member := func(pid, zone string, workers int, given roster.Given) *roster.Member {
-		return &roster.Member{PID: pid, Ask: roster.Ask{Workers: workers, Zone: zone}, Given: given}
+	member := func(pid, zone string, workers int, given roster.Assignment) *roster.Member {
+		return &roster.Member{PID: pid, Request: roster.Request{Workers: workers, Zone: zone}, Assignment: given}
 	}
 	for _, tt := range []struct {
 		name, kind string
@@ -19,17 +19,17 @@ func TestDivisionOf(t *testing.T) {
 	}{
 		{"no members", "", 0, nil, "0 of 0 held, 0 reserved: []"},
 		{"contiguous", "", 0, []*roster.Member{
-			member("a", "", 2, roster.Given{}), member("b", "", 5, roster.Given{Evicted: true}), member("c", "", 0, roster.Given{}),
+			member("a", "", 2, roster.Assignment{}), member("b", "", 5, roster.Assignment{Evicted: true}), member("c", "", 0, roster.Assignment{}),
 		}, "3 of 3 held, 0 reserved: [0-1  2]"},
 		{"a member is absent", "", 0, []*roster.Member{
-			member("a", "", 2, roster.Given{Away: true}), member("b", "", 1, roster.Given{}),
+			member("a", "", 2, roster.Assignment{Away: true}), member("b", "", 1, roster.Assignment{}),
 		}, "1 of 3 held, 2 reserved: [0-1 2]"},
 		{"an index is moving", "strict", 3, []*roster.Member{
-			member("a", "", 1, roster.Given{Slots: "0", Going: "1"}), member("b", "", 2, roster.Given{Slots: "2", Away: true}),
+			member("a", "", 1, roster.Assignment{Slots: "0", Revoking: "1"}), member("b", "", 2, roster.Assignment{Slots: "2", Away: true}),
 		}, "1 of 3 held, 1 reserved: [0 2]"},
 		{"the worst zone counts", "zones", 4, []*roster.Member{
-			member("a", "x", 1, roster.Given{Slots: "0-3"}), member("b", "y", 1, roster.Given{Slots: "0-2"}),
-			member("c", "y", 1, roster.Given{Slots: "3", Away: true}), member("d", "y", 1, roster.Given{Slots: "garbage"}),
+			member("a", "x", 1, roster.Assignment{Slots: "0-3"}), member("b", "y", 1, roster.Assignment{Slots: "0-2"}),
+			member("c", "y", 1, roster.Assignment{Slots: "3", Away: true}), member("d", "y", 1, roster.Assignment{Slots: "garbage"}),
 		}, "3 of 4 held, 1 reserved: [0-3 0-2 3 ]"},
 	} {
 		d := DivisionOf(&roster.View{Kind: tt.kind, Units: tt.units, Members: tt.members})

@@ -90,8 +90,8 @@ type GroupStatus struct {
 	Lacks string
 }
 
-// Employ registers the node's membership in a group. [Registry.Duties] calls status until done is called.
-func (r *Registry) Employ(group string, status func() GroupStatus) (done func()) {
+// RegisterGroup registers the node's membership in a group. [Registry.GroupStatuses] calls status until done is called.
+func (r *Registry) RegisterGroup(group string, status func() GroupStatus) (done func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.groups == nil {
@@ -110,8 +110,8 @@ func (r *Registry) Employ(group string, status func() GroupStatus) (done func())
 // Groups returns the number of the node's balance groups, and a channel that is closed when it changes.
 func (r *Registry) Groups() (int, <-chan struct{}) { return r.groupCount.Load() }
 
-// Duties returns the node's status in each of its balance groups, in any order.
-func (r *Registry) Duties() (all []GroupStatus) {
+// GroupStatuses returns the node's status in each of its balance groups, in any order.
+func (r *Registry) GroupStatuses() (all []GroupStatus) {
 	r.mu.Lock()
 	groups := slices.Collect(maps.Values(r.groups))
 	r.mu.Unlock()

@@ -165,7 +165,7 @@ func (r *Roster) loadBaseView(ctx context.Context, g *lease.Grant) (*View, uint6
 				err = errSuperseded
 			}
 			if err == nil {
-				v.unknownFields = kv.RestOf(e.Value, *v)
+				v.unknownFields = kv.UnknownFieldsOf(e.Value, *v)
 				v.rewrite = deposed != "" && v.Token < token // a deposed coordinator may be alive, and only a view with this token stops its writes
 			}
 			if known := r.view.Get(); err == nil && v.olderThan(known) {

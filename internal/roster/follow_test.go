@@ -130,7 +130,7 @@ func TestFollowersOfManyDoNotReadAtOnce(t *testing.T) {
 
 		before := d.reads.Load()
 		for _, b := range followers {
-			b.session.Bucket().Nudge()
+			b.session.Bucket().ResyncWatches()
 		}
 		a.wants.Store(named(all[:1001]...))
 		<-time.After(2 * time.Second)
@@ -194,7 +194,7 @@ func TestRemovedViewIsWrittenAgain(t *testing.T) {
 			p.plan = func(before, next *roster.View) bool { // gives a member what it has, and otherwise something new
 				for _, m := range next.Members {
 					if old, ok := before.Find(m.PID); ok {
-						m.Given = old.Given
+						m.Assignment = old.Assignment
 					} else {
 						m.Slots = fmt.Sprint(before.Epoch)
 					}
@@ -214,8 +214,8 @@ func TestRemovedViewIsWrittenAgain(t *testing.T) {
 		a.wants.Store(named("a", "b", "c"))
 		after := b.awaitMembers(t, 3)
 		for _, m := range before.Members {
-			if now, _ := after.Find(m.PID); now.Given != m.Given {
-				t.Errorf("%s was given %v, and %v after the record was removed", m.PID, m.Given, now.Given)
+			if now, _ := after.Find(m.PID); now.Assignment != m.Assignment {
+				t.Errorf("%s was given %v, and %v after the record was removed", m.PID, m.Assignment, now.Assignment)
 			}
 		}
 	})

@@ -54,7 +54,7 @@ func TrackMembers(cfg TrackerConfig) MemberSource {
 			return err
 		}
 		defer pids.Close()
-		t := &memberTracker{TrackerConfig: cfg, initialView: before, readClaim: pids.Ask, peers: map[string]*peerState{}, detector: newFailureDetector(), probeResults: make(chan completedProbe)}
+		t := &memberTracker{TrackerConfig: cfg, initialView: before, readClaim: pids.RequestRead, peers: map[string]*peerState{}, detector: newFailureDetector(), probeResults: make(chan completedProbe)}
 		if cfg.Evidence == nil {
 			return t.run(ctx, pids, sessions, &reportQueue{}, report)
 		}

@@ -29,7 +29,7 @@ const (
 // claimPolicy returns how to acquire the claim. A node that is no standby is a newcomer, which does not
 // wait for a live coordinator.
 func (r *Roster) claimPolicy(standby bool) lease.Policy {
-	p := lease.Policy{Free: !standby}
+	p := lease.Policy{NoWait: !standby}
 	switch {
 	case r.fabricRoster().cfg.Probe == nil:
 	case !standby:
@@ -150,7 +150,7 @@ func (r *Roster) awaitProbeTrigger(ctx context.Context, pid string, asked time.T
 		if place := v.countOlderCandidates(me.Inc); !r.isMemberOf(v) {
 			due = time.After(pollIntervalStep - time.Since(asked))
 		} else if groups > 0 && place < maxStandbys {
-			poll = time.After(r.cfg.Session.Beat(max(firstPollInterval, time.Duration(place)*pollIntervalStep)))
+			poll = time.After(r.cfg.Session.UntilRenewalTick(max(firstPollInterval, time.Duration(place)*pollIntervalStep)))
 		}
 		select {
 		case <-ctx.Done():

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/registry"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -29,7 +29,7 @@ func trackEachOther(nodes ...*testNode) (list []*roster.Member) {
 	}
 	for _, p := range nodes {
 		p.wants.Store(list)
-		p.session.Employ("g", func() lease.Duty { return lease.Duty{} })
+		p.session.RegisterGroup("g", func() registry.GroupStatus { return registry.GroupStatus{} })
 	}
 	return list
 }

@@ -39,8 +39,8 @@ func (a announcement) encode() []byte {
 			b = appendString(appendString(b, k), v)
 		}
 		b = append(b, bitIf(m.NoInbox, 1)|byte(min(max(m.Level-1, 0), 63))<<1|bitIf(m.OwnOnly, 128))
-		b = appendAsk(b, m.Ask)
-		b = appendGiven(b, m.Given)
+		b = appendAsk(b, m.Request)
+		b = appendGiven(b, m.Assignment)
 	}
 	b = binary.AppendUvarint(b, uint64(len(a.Gone)))
 	for _, d := range a.Gone {
@@ -67,23 +67,23 @@ func (a announcement) hasUnknownFields() bool {
 }
 
 // appendAsk and appendGiven encode the zero value, which most members have, as one byte.
-func appendAsk(b []byte, a Ask) []byte {
-	if a == (Ask{}) {
+func appendAsk(b []byte, a Request) []byte {
+	if a == (Request{}) {
 		return append(b, 0)
 	}
 	b = append(b, 1|bitIf(a.Passive, 2)|bitIf(a.Idle, 4))
 	b = binary.AppendUvarint(b, uint64(max(a.Workers, 0)))
 	b = binary.AppendUvarint(b, uint64(max(a.Weight, 0)))
 	b = binary.AppendUvarint(b, uint64(max(a.Parts, 0)))
-	return binary.AppendUvarint(appendString(appendString(b, a.Zone), a.Kind), a.Stay)
+	return binary.AppendUvarint(appendString(appendString(b, a.Zone), a.Kind), a.Membership)
 }
 
-func appendGiven(b []byte, g Given) []byte {
-	if g == (Given{}) {
+func appendGiven(b []byte, g Assignment) []byte {
+	if g == (Assignment{}) {
 		return append(b, 0)
 	}
 	b = append(b, 1|bitIf(g.Away, 2)|bitIf(g.Refused, 4)|bitIf(g.Evicted, 8)|bitIf(g.Probation, 16))
-	b = binary.AppendUvarint(appendString(appendString(b, g.Slots), g.Going), g.Mark)
+	b = binary.AppendUvarint(appendString(appendString(b, g.Slots), g.Revoking), g.RevokedAt)
 	return binary.AppendUvarint(b, uint64(max(g.Strikes, 0)))
 }
 
@@ -130,7 +130,7 @@ func decodeAnnouncement(data []byte) (a announcement, err error) {
 		if lvl := flags >> 1 & 63; lvl > 0 {
 			m.Level = 1 + int(lvl)
 		}
-		m.Ask, m.Given = r.ask(), r.given()
+		m.Request, m.Assignment = r.ask(), r.given()
 	}
 	if n := r.count(4); n > 0 {
 		a.Gone = make([]Departure, n)
@@ -161,19 +161,19 @@ func decodeAnnouncement(data []byte) (a announcement, err error) {
 	return a, nil
 }
 
-func (r *wireReader) ask() (a Ask) {
+func (r *wireReader) ask() (a Request) {
 	if flags := r.byte(); flags != 0 {
-		a = Ask{Passive: flags&2 != 0, Idle: flags&4 != 0}
+		a = Request{Passive: flags&2 != 0, Idle: flags&4 != 0}
 		a.Workers, a.Weight, a.Parts = r.int32(), r.int32(), r.int32()
-		a.Zone, a.Kind, a.Stay = r.string(), r.string(), r.uint()
+		a.Zone, a.Kind, a.Membership = r.string(), r.string(), r.uint()
 	}
 	return a
 }
 
-func (r *wireReader) given() (g Given) {
+func (r *wireReader) given() (g Assignment) {
 	if flags := r.byte(); flags != 0 {
 		g.Away, g.Refused, g.Evicted, g.Probation = flags&2 != 0, flags&4 != 0, flags&8 != 0, flags&16 != 0
-		g.Slots, g.Going, g.Mark, g.Strikes = r.string(), r.string(), r.uint(), r.int32()
+		g.Slots, g.Revoking, g.RevokedAt, g.Strikes = r.string(), r.string(), r.uint(), r.int32()
 	}
 	return g
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/registry"
 )
 
 // Handler serves /livez, /readyz and /leader for node. The process stops being ready when ctx is canceled,
@@ -33,7 +34,7 @@ func Handler(ctx context.Context, node *fabric.Node) http.Handler {
 	handle("/readyz", func(w http.ResponseWriter, _ *http.Request) { writeResult(w, notReadyReasons(ctx, node)) })
 	handle("/leader", func(w http.ResponseWriter, r *http.Request) {
 		name := r.URL.Query().Get("election")
-		leads, known := inside.Host(node).Session.Leads()[name]
+		leads, known := inside.Host(node).Session.Elections()[name]
 		switch {
 		case name == "":
 			http.Error(w, "name the election: /leader?election=NAME", http.StatusBadRequest)
@@ -74,8 +75,8 @@ func notReadyReasons(ctx context.Context, node *fabric.Node) (why []string) {
 	if node.LeaseLeft() == 0 {
 		why = append(why, fmt.Sprintf("lease: not renewed for %v", s.Unrenewed().Round(100*time.Millisecond)))
 	}
-	duties := s.Duties()
-	slices.SortFunc(duties, func(a, b lease.Duty) int { return strings.Compare(a.Group, b.Group) })
+	duties := s.GroupStatuses()
+	slices.SortFunc(duties, func(a, b registry.GroupStatus) int { return strings.Compare(a.Group, b.Group) })
 	for _, d := range duties {
 		if d.Lacks != "" {
 			why = append(why, "group "+d.Group+": "+d.Lacks)

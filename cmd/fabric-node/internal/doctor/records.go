@@ -140,7 +140,7 @@ func (d *doctor) checkElectionCount(entries []kv.Entry) {
 
 // checkLeaseLimit warns if the fabric would reject a process with this --ttl.
 func (d *doctor) checkLeaseLimit(ctx context.Context) {
-	admitted, err := d.bucket.Admitted(ctx)
+	admitted, err := d.bucket.ReadMaxLease(ctx)
 	if err != nil || admitted == 0 || admitted >= d.App.Opts.TTL {
 		return // checkRecords reports read errors
 	}

@@ -37,7 +37,7 @@ type grant struct {
 }
 
 // A validity says for how much longer no other process can hold a grant. [lease.Hold] implements it.
-type validity interface{ Left() time.Duration }
+type validity interface{ TimeLeft() time.Duration }
 
 // A pendingEvent is an event that the program must answer.
 type pendingEvent struct {
@@ -175,7 +175,7 @@ func (table *grantTable) close() {
 func (table *grantTable) timeLeft(r role) (left time.Duration, has bool) {
 	for g, until := range table.held {
 		if r == (role{}) || g.role == r {
-			if now := until.Left(); !has || now < left {
+			if now := until.TimeLeft(); !has || now < left {
 				left = now
 			}
 			has = true

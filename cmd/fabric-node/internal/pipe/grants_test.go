@@ -10,7 +10,7 @@ import (
 // fixedValidity is a lease that ends after this time.
 type fixedValidity time.Duration
 
-func (l fixedValidity) Left() time.Duration { return time.Duration(l) }
+func (l fixedValidity) TimeLeft() time.Duration { return time.Duration(l) }
 
 // Each case is a story: what happens to the ledger, and what it says then.
 func TestGrantTable(t *testing.T) {

@@ -108,7 +108,7 @@ func (b *bridge) emitStreamMessage(ctx context.Context, active *activeRole, m *c
 	_ = b.output.Await(ctx, cli.MaxBuffered) // run handles a program that has stopped reading
 	hold := b.currentHold()
 	b.updateGrants(func(table *grantTable) {
-		if !active.resigned && hold != nil && hold.Left() > 0 && ctx.Err() == nil {
+		if !active.resigned && hold != nil && hold.TimeLeft() > 0 && ctx.Err() == nil {
 			table.addPendingWithGrant(active.role, pending, hold)
 		}
 	})
