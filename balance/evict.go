@@ -124,16 +124,16 @@ func setEvicted(ctx context.Context, node *fabric.Node, group string, pid fabric
 	return nil
 }
 
-// write stores x in place of any earlier eviction of the PID.
-func (x eviction) write(ctx context.Context, b *kv.Bucket) error {
-	value, err := json.Marshal(x)
+// write stores ev in place of any earlier eviction of the PID.
+func (ev eviction) write(ctx context.Context, b *kv.Bucket) error {
+	value, err := json.Marshal(ev)
 	if err != nil {
 		return err
 	}
 	for n := 0; ; n++ {
-		e, err := b.Get(ctx, x.Key)
+		e, err := b.Get(ctx, ev.Key)
 		if err == nil {
-			if _, err = b.Settle(ctx, x.Key, e.Rev, value, evictionTTL); err == nil || !errors.Is(err, kv.ErrRefused) {
+			if _, err = b.Settle(ctx, ev.Key, e.Rev, value, evictionTTL); err == nil || !errors.Is(err, kv.ErrRefused) {
 				return err
 			}
 		}

@@ -173,11 +173,11 @@ func (c *candidacy) claimDelay() time.Duration {
 }
 
 // claimDelay returns how long a candidate with this rank waits before it takes a free claim.
-func (p rankInfo) claimDelay() time.Duration {
-	if p.rank < maxStandbys {
-		return time.Duration(max(p.rank, 0)) * rankDelay
+func (i rankInfo) claimDelay() time.Duration {
+	if i.rank < maxStandbys {
+		return time.Duration(max(i.rank, 0)) * rankDelay
 	}
-	return maxStandbys*rankDelay + rand.N(time.Duration(min(max(p.of, 1), maxJitterCandidates))*jitterPerCandidate)
+	return maxStandbys*rankDelay + rand.N(time.Duration(min(max(i.of, 1), maxJitterCandidates))*jitterPerCandidate)
 }
 
 // watchesLeader reports whether this candidate watches the leader's lease itself. There may be thousands of

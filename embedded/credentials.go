@@ -156,18 +156,18 @@ type authenticator struct {
 var _ server.Authentication = (*authenticator)(nil)
 
 // Check implements [server.Authentication].
-func (g *authenticator) Check(c server.ClientAuthentication) bool {
+func (a *authenticator) Check(c server.ClientAuthentication) bool {
 	opts := c.GetOpts()
 	addr := c.RemoteAddress()
 	inside := addr != nil && addr.Network() == "pipe"
 	switch {
-	case opts.Username == systemUser && (inside && opts.Password == "" || equalSecret(opts.Password, g.want.System)):
-		c.RegisterUser(&server.User{Username: systemUser, Account: g.system.Load().SystemAccount()})
+	case opts.Username == systemUser && (inside && opts.Password == "" || equalSecret(opts.Password, a.want.System)):
+		c.RegisterUser(&server.User{Username: systemUser, Account: a.system.Load().SystemAccount()})
 		return true
 	case inside:
 		return true
 	}
-	return opts.Username == g.want.User && equalSecret(opts.Password, g.want.Password)
+	return opts.Username == a.want.User && equalSecret(opts.Password, a.want.Password)
 }
 
 // equalSecret compares in constant time.

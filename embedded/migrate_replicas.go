@@ -69,9 +69,9 @@ type replicaSet struct {
 }
 
 // countCurrent returns the number of replicas that are up to date, including the leader.
-func (c replicaSet) countCurrent() int {
+func (s replicaSet) countCurrent() int {
 	current := 1
-	for _, r := range c.Replicas {
+	for _, r := range s.Replicas {
 		if r.Current {
 			current++
 		}
@@ -79,8 +79,8 @@ func (c replicaSet) countCurrent() int {
 	return current
 }
 
-func (c replicaSet) complete(replicas int) bool {
-	return c.Leader != "" && c.countCurrent() == replicas && len(c.Replicas) == replicas-1
+func (s replicaSet) complete(replicas int) bool {
+	return s.Leader != "" && s.countCurrent() == replicas && len(s.Replicas) == replicas-1
 }
 
 // awaitCurrentLeader waits until the stream has a leader and all replicas of the stream and its consumers

@@ -173,16 +173,16 @@ func (s *Server) pinPort() {
 }
 
 // awaitReady waits until the server accepts connections or has failed.
-func (r *instance) awaitReady(ctx context.Context) error {
+func (i *instance) awaitReady(ctx context.Context) error {
 	select {
-	case <-r.started:
+	case <-i.started:
 	case <-ctx.Done():
 	}
 	tick := time.NewTicker(readyPollInterval)
 	defer tick.Stop()
 	for {
 		select {
-		case err := <-r.log.fatal:
+		case err := <-i.log.fatal:
 			return startError(err)
 		default:
 		}
@@ -190,7 +190,7 @@ func (r *instance) awaitReady(ctx context.Context) error {
 			return fmt.Errorf("%w: %w", ErrStart, context.Cause(ctx))
 		}
 		// The route listener is set up by a goroutine of the server.
-		if r.srv.ReadyForConnections(time.Millisecond) {
+		if i.srv.ReadyForConnections(time.Millisecond) {
 			return nil
 		}
 		select {
@@ -319,14 +319,14 @@ func (s *Server) restartInstance(ctx context.Context) error {
 
 // shutdown stops the server and waits until it is down. A cluster member first enters lame duck mode: it
 // transfers its leaderships, so that writes continue, and asks its clients to connect to another server.
-func (r *instance) shutdown() {
-	<-r.started
-	r.disk.close()
-	if r.member {
-		r.srv.LameDuckShutdown()
+func (i *instance) shutdown() {
+	<-i.started
+	i.disk.close()
+	if i.member {
+		i.srv.LameDuckShutdown()
 	}
-	r.srv.Shutdown()
-	r.srv.WaitForShutdown()
+	i.srv.Shutdown()
+	i.srv.WaitForShutdown()
 }
 
 // shutdownTimeout limits a call of Shutdown whose context had already ended.

@@ -44,12 +44,12 @@ var bounceCategories = [...]error{
 type bounceCounts [len(bounceCategories)]uint64
 
 // add counts a message that is undeliverable because of err. err is nil if the reason is not known.
-func (n *bounceCounts) add(err error) {
+func (c *bounceCounts) add(err error) {
 	i := 0
 	for i < len(bounceCategories)-1 && !errors.Is(err, bounceCategories[i]) {
 		i++
 	}
-	n[i]++
+	c[i]++
 }
 
 // A bounceItem is an undeliverable message, or a flush marker that has come back.

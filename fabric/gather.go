@@ -84,34 +84,34 @@ type gatherLoop struct {
 
 // gather sends the request, and passes the results to yield. It returns the error that ends the iteration,
 // or nil if the query is complete or the caller has left the loop.
-func (s *outbound) gather(ctx context.Context, q Query, data []byte, yield func(*Message, error) bool) error {
+func (out *outbound) gather(ctx context.Context, q Query, data []byte, yield func(*Message, error) bool) error {
 	if q.Count < 0 || q.Silence < 0 || q.Topic != "" && q.Count == 0 && q.Silence == 0 {
 		return &ConfigError{"Query", "Count and Silence must not be negative, and a Topic requires one of them"}
 	}
-	d, err := s.destFor(ctx, &Message{To: Everyone, Topic: q.Topic})
+	d, err := out.destFor(ctx, &Message{To: Everyone, Topic: q.Topic})
 	if err == nil {
 		err = cmp.Or(wire.CheckHeader(q.Header), wire.CheckType(q.Type))
 	}
 	if err != nil {
 		return err
 	}
-	g := &gatherLoop{outbound: s, opts: q, yield: yield}
+	g := &gatherLoop{outbound: out, opts: q, yield: yield}
 	var changed <-chan struct{}
 	if q.Topic == "" {
-		g.waiting, changed = s.cfg.peers.receivers()
+		g.waiting, changed = out.cfg.peers.receivers()
 		if g.waiting == nil {
 			g.waiting = map[PID]uint64{}
 		}
-		delete(g.waiting, s.cfg.pid)
+		delete(g.waiting, out.cfg.pid)
 		g.watched = maps.Clone(g.waiting)
 		if len(g.waiting) == 0 {
 			return nil
 		}
 	}
-	g.query = s.queries.open(s.ids.Add(1), d.Subject)
-	defer s.queries.close(g.query)
+	g.query = out.queries.open(out.ids.Add(1), d.Subject)
+	defer out.queries.close(g.query)
 	o := publish.Outgoing{Kind: wire.KindRequest, ID: g.query.id, Secret: g.query.secret, Wait: timeoutMillis(ctx, wire.KindRequest), Type: q.Type, Header: q.Header, Data: data}
-	if err := s.postAwaited(ctx, d, &o); err != nil {
+	if err := out.postAwaited(ctx, d, &o); err != nil {
 		return err
 	}
 	return g.run(ctx, changed)

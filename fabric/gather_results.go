@@ -42,43 +42,43 @@ type queries struct {
 	bySecret map[string]*query
 }
 
-func (s *queries) open(id uint64, subject string) *query {
-	w := &query{mu: &s.mu, id: id, secret: wire.Random(wire.SecretLen), subject: subject, wake: wake.NewSignal(), hasResult: make(map[PID]bool), lastActive: time.Now()}
+func (q *queries) open(id uint64, subject string) *query {
+	w := &query{mu: &q.mu, id: id, secret: wire.Random(wire.SecretLen), subject: subject, wake: wake.NewSignal(), hasResult: make(map[PID]bool), lastActive: time.Now()}
 	w.lastPart = w.lastActive
-	s.mu.Lock()
-	s.bySecret[w.secret] = w
-	s.mu.Unlock()
+	q.mu.Lock()
+	q.bySecret[w.secret] = w
+	q.mu.Unlock()
 	return w
 }
 
-func (s *queries) close(w *query) {
-	s.mu.Lock()
-	delete(s.bySecret, w.secret)
-	s.mu.Unlock()
+func (q *queries) close(w *query) {
+	q.mu.Lock()
+	delete(q.bySecret, w.secret)
+	q.mu.Unlock()
 }
 
 // match returns the query that a tag belongs to, or nil.
-func (s *queries) match(t wire.Tag) *query {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if w := s.bySecret[t.Secret]; w != nil && w.id == t.ID {
+func (q *queries) match(t wire.Tag) *query {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if w := q.bySecret[t.Secret]; w != nil && w.id == t.ID {
 		return w
 	}
 	return nil
 }
 
 // handleReply adds a received reply to its query. It does not block.
-func (s *queries) handleReply(t wire.Tag, a call.Result) {
-	if w := s.match(t); w != nil && a.From != wire.External {
-		s.add(w, a)
+func (q *queries) handleReply(t wire.Tag, a call.Result) {
+	if w := q.match(t); w != nil && a.From != wire.External {
+		q.add(w, a)
 	}
 }
 
 // extendTimeout records that a part of a reply has arrived for the query with the given secret.
-func (s *queries) extendTimeout(secret string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if w := s.bySecret[secret]; w != nil {
+func (q *queries) extendTimeout(secret string) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if w := q.bySecret[secret]; w != nil {
 		w.lastPart = time.Now()
 		w.lastActive = w.lastPart
 	}
@@ -86,17 +86,17 @@ func (s *queries) extendTimeout(secret string) {
 
 // fail ends the query that a tag belongs to, because it could not be published or, if err is
 // call.ErrBounced, had no subscriber.
-func (s *queries) fail(t wire.Tag, err error) {
-	if w := s.match(t); w != nil {
+func (q *queries) fail(t wire.Tag, err error) {
+	if w := q.match(t); w != nil {
 		w.fail(err)
 	}
 }
 
 // failSubject ends the running queries that were published to subject, and returns their number.
-func (s *queries) failSubject(subject string, err error) (n int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, w := range s.bySecret {
+func (q *queries) failSubject(subject string, err error) (n int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, w := range q.bySecret {
 		if w.subject == subject && w.failLocked(err) {
 			n++
 		}
@@ -106,7 +106,7 @@ func (s *queries) failSubject(subject string, err error) (n int) {
 
 // add queues the result of one node, unless that node already has one. A reply that does not fit is
 // replaced by a failure.
-func (s *queries) add(w *query, a call.Result) {
+func (q *queries) add(w *query, a call.Result) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.hasResult[PID(a.From)] {
@@ -114,12 +114,12 @@ func (s *queries) add(w *query, a call.Result) {
 	}
 	if a.Err == nil {
 		// Without this limit, processes outside the view could make w.hasResult grow indefinitely.
-		if len(w.hasResult) >= s.maxMsgs && !s.cfg.peers.isMember(PID(a.From)) {
-			s.refused.Add(1)
+		if len(w.hasResult) >= q.maxMsgs && !q.cfg.peers.isMember(PID(a.From)) {
+			q.refused.Add(1)
 			return
 		}
-		if size := int64(len(a.Data)); w.waiting >= s.maxMsgs || w.bytes+size > s.maxBytes {
-			s.refused.Add(1)
+		if size := int64(len(a.Data)); w.waiting >= q.maxMsgs || w.bytes+size > q.maxBytes {
+			q.refused.Add(1)
 			a = call.Result{From: a.From, Err: fmt.Errorf("%w: too many replies are waiting to be read", ErrInboxFull)}
 		} else {
 			w.waiting++
@@ -133,41 +133,41 @@ func (s *queries) add(w *query, a call.Result) {
 }
 
 // silentFor returns the time since the last result or part, and the time since the last part.
-func (w *query) silentFor() (all, parts time.Duration) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return time.Since(w.lastActive), time.Since(w.lastPart)
+func (q *query) silentFor() (all, parts time.Duration) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return time.Since(q.lastActive), time.Since(q.lastPart)
 }
 
-func (w *query) fail(err error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.failLocked(err)
+func (q *query) fail(err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.failLocked(err)
 }
 
 // failLocked ends the query with err. It returns false if the query had already ended. The caller holds
-// w.mu.
-func (w *query) failLocked(err error) (first bool) {
-	if first = w.err == nil; first {
-		w.err = err
+// q.mu.
+func (q *query) failLocked(err error) (first bool) {
+	if first = q.err == nil; first {
+		q.err = err
 	}
-	w.wake.Set()
+	q.wake.Set()
 	return first
 }
 
 // next removes and returns the oldest result. If there is none, err is why the query ends, or nil.
-func (w *query) next() (a call.Result, ok bool, err error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if len(w.queue) == 0 {
-		return call.Result{}, false, w.err
+func (q *query) next() (a call.Result, ok bool, err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.queue) == 0 {
+		return call.Result{}, false, q.err
 	}
-	a = w.queue[0]
-	w.queue[0] = call.Result{}
-	w.queue = w.queue[1:]
+	a = q.queue[0]
+	q.queue[0] = call.Result{}
+	q.queue = q.queue[1:]
 	if a.Err == nil {
-		w.waiting--
-		w.bytes -= int64(len(a.Data))
+		q.waiting--
+		q.bytes -= int64(len(a.Data))
 	}
 	return a, true, nil
 }

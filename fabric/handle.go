@@ -45,16 +45,16 @@ type handlerRunner struct {
 }
 
 // handle implements Handle for the messages in q.
-func (w *handlerRunner) handle(ctx context.Context, q *inbox, workers int, f handler) error {
-	return w.run(ctx, workers, func(ctx context.Context) error { return w.worker(ctx, q, f) })
+func (r *handlerRunner) handle(ctx context.Context, q *inbox, workers int, f handler) error {
+	return r.run(ctx, workers, func(ctx context.Context) error { return r.worker(ctx, q, f) })
 }
 
 // run calls worker in that many goroutines, including the caller's, and waits for all of them. Their context also ends
 // when the node closes.
-func (w *handlerRunner) run(ctx context.Context, workers int, worker func(context.Context) error) error {
+func (r *handlerRunner) run(ctx context.Context, workers int, worker func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stop := context.AfterFunc(w.scope.Ctx, func() { cancel(ErrClosed) })
+	stop := context.AfterFunc(r.scope.Ctx, func() { cancel(ErrClosed) })
 	defer stop()
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -66,34 +66,34 @@ func (w *handlerRunner) run(ctx context.Context, workers int, worker func(contex
 
 // worker handles messages from q, one at a time. When the node closes, it leaves the remaining messages in
 // q, because it could no longer reply to them.
-func (w *handlerRunner) worker(ctx context.Context, q *inbox, f handler) error {
-	state := &workerState{owner: w.draining}
+func (r *handlerRunner) worker(ctx context.Context, q *inbox, f handler) error {
+	state := &workerState{owner: r.draining}
 	ctx = context.WithValue(ctx, workerKey{}, state)
 	for {
-		if w.scope.Stopped() {
+		if r.scope.Stopped() {
 			return ErrClosed
 		}
-		m, err := q.take(ctx, w.scope.Done, nil, true)
+		m, err := q.take(ctx, r.scope.Done, nil, true)
 		if err != nil {
 			return err
 		}
-		w.callHandler(ctx, state, q, m, f)
+		r.callHandler(ctx, state, q, m, f)
 	}
 }
 
 // callHandler calls f with m, which a worker took from q, and reports the result to the sender. It drops m if the sender
 // has stopped waiting.
-func (w *handlerRunner) callHandler(ctx context.Context, state *workerState, q *inbox, m *Message, f handler) {
-	if began, late := w.dropIfLate(q, m); !late {
+func (r *handlerRunner) callHandler(ctx context.Context, state *workerState, q *inbox, m *Message, f handler) {
+	if began, late := r.dropIfLate(q, m); !late {
 		state.busy.Store(true)
 		data, err := f(ctx, m)
 		state.busy.Store(false)
 		q.latency.record(began)
-		w.draining.countInterrupted(m, err)
+		r.draining.countInterrupted(m, err)
 		if err != nil && ctx.Err() != nil && m.isMail() {
 			m.returnMail() // the handler was interrupted, so this was not a failed attempt
 		} else {
-			w.finish(m, data, err)
+			r.finish(m, data, err)
 		}
 	}
 	if !m.isMail() {
@@ -103,26 +103,26 @@ func (w *handlerRunner) callHandler(ctx context.Context, state *workerState, q *
 
 // finish sends the handler's result to the sender of m, if the sender waits for it. It logs the handler's
 // error if m is not a request.
-func (w *handlerRunner) finish(m *Message, data []byte, err error) {
+func (r *handlerRunner) finish(m *Message, data []byte, err error) {
 	var sent error
 	switch {
 	case m.IsRequest() && err == nil:
-		sent = m.replyWithRetry(w.scope.Ctx, wire.KindReply, "", data)
+		sent = m.replyWithRetry(r.scope.Ctx, wire.KindReply, "", data)
 		if errors.Is(sent, ErrTooLarge) {
 			code, text := errorText(sent)
-			sent = m.replyWithRetry(w.scope.Ctx, wire.KindError, code, text)
+			sent = m.replyWithRetry(r.scope.Ctx, wire.KindError, code, text)
 		}
 	case m.IsRequest():
 		code, text := errorText(err)
-		sent = m.replyWithRetry(w.scope.Ctx, wire.KindError, code, text)
+		sent = m.replyWithRetry(r.scope.Ctx, wire.KindError, code, text)
 	default:
 		if err != nil {
-			w.log.Warn("handler failed", "pid", w.cfg.pid, "from", m.From, "id", m.ID, "err", err)
+			r.log.Warn("handler failed", "pid", r.cfg.pid, "from", m.From, "id", m.ID, "err", err)
 		}
-		sent = m.Done(w.scope.Ctx, err)
+		sent = m.Done(r.scope.Ctx, err)
 	}
 	if sent != nil && !errors.Is(sent, ErrReplied) {
-		w.log.Warn("reply not sent", "pid", w.cfg.pid, "to", m.From, "id", m.ID, "err", sent)
+		r.log.Warn("reply not sent", "pid", r.cfg.pid, "to", m.From, "id", m.ID, "err", sent)
 	}
 }
 

@@ -34,59 +34,59 @@ const (
 )
 
 // push appends a copy of m.
-func (q *msgRing) push(m *Message) {
+func (mr *msgRing) push(m *Message) {
 	var r *slabRange
-	if q.ranges > 0 {
-		r = q.rangeAt(q.ranges - 1)
+	if mr.ranges > 0 {
+		r = mr.rangeAt(mr.ranges - 1)
 	}
 	if r == nil || r.end == slabLen {
-		s := q.takeFreeSlab()
+		s := mr.takeFreeSlab()
 		if s == nil {
 			s = new(slab)
 		}
-		r = q.appendRange(s)
+		r = mr.appendRange(s)
 	}
 	r.slab[r.end] = *m
 	r.end++
-	q.n++
+	mr.n++
 }
 
 // pushSlab appends the messages of s, which must be full. The queue owns s from then on.
-func (q *msgRing) pushSlab(s *slab) {
-	if q.n == 0 && q.ranges > 0 {
-		q.dropRange() // a partly used slab whose messages are all gone
+func (mr *msgRing) pushSlab(s *slab) {
+	if mr.n == 0 && mr.ranges > 0 {
+		mr.dropRange() // a partly used slab whose messages are all gone
 	}
-	q.appendRange(s).end = slabLen
-	q.n += slabLen
+	mr.appendRange(s).end = slabLen
+	mr.n += slabLen
 }
 
 // takeFreeSlab removes and returns a free slab, or returns nil if there is none.
-func (q *msgRing) takeFreeSlab() (s *slab) {
-	if last := len(q.freeSlabs) - 1; last >= 0 {
-		s, q.freeSlabs = q.freeSlabs[last], q.freeSlabs[:last]
+func (mr *msgRing) takeFreeSlab() (s *slab) {
+	if last := len(mr.freeSlabs) - 1; last >= 0 {
+		s, mr.freeSlabs = mr.freeSlabs[last], mr.freeSlabs[:last]
 	}
 	return s
 }
 
 // appendRange appends an empty range in s.
-func (q *msgRing) appendRange(s *slab) *slabRange {
-	if q.ranges == len(q.ring) {
-		ring := make([]slabRange, max(2*q.ranges, 2))
-		copy(ring[copy(ring, q.ring[q.head:]):], q.ring[:q.head])
-		q.ring, q.head = ring, 0
+func (mr *msgRing) appendRange(s *slab) *slabRange {
+	if mr.ranges == len(mr.ring) {
+		ring := make([]slabRange, max(2*mr.ranges, 2))
+		copy(ring[copy(ring, mr.ring[mr.head:]):], mr.ring[:mr.head])
+		mr.ring, mr.head = ring, 0
 	}
-	q.ranges++
-	r := q.rangeAt(q.ranges - 1)
+	mr.ranges++
+	r := mr.rangeAt(mr.ranges - 1)
 	r.slab = s
 	return r
 }
 
-func (q *msgRing) rangeAt(i int) *slabRange { return &q.ring[(q.head+i)&(len(q.ring)-1)] }
+func (mr *msgRing) rangeAt(i int) *slabRange { return &mr.ring[(mr.head+i)&(len(mr.ring)-1)] }
 
 // at returns the message at position i, where 0 is the oldest.
-func (q *msgRing) at(i int) *Message {
+func (mr *msgRing) at(i int) *Message {
 	for k := 0; ; k++ {
-		r := q.rangeAt(k)
+		r := mr.rangeAt(k)
 		if n := r.end - r.first; i >= n {
 			i -= n
 			continue
@@ -96,59 +96,59 @@ func (q *msgRing) at(i int) *Message {
 }
 
 // pop moves the oldest message to m. The ring must not be empty.
-func (q *msgRing) pop(m *Message) {
-	r := &q.ring[q.head]
+func (mr *msgRing) pop(m *Message) {
+	r := &mr.ring[mr.head]
 	*m, r.slab[r.first] = r.slab[r.first], Message{}
-	q.advance(r)
+	mr.advance(r)
 }
 
 // popInPlace removes the oldest message and returns a pointer to it, in memory that the ring will not
 // reuse. The ring must not be empty.
-func (q *msgRing) popInPlace() *Message {
-	r := &q.ring[q.head]
+func (mr *msgRing) popInPlace() *Message {
+	r := &mr.ring[mr.head]
 	m := &r.slab[r.first]
 	if m.size() > maxInPlaceSize {
 		m = new(Message)
-		q.pop(m)
+		mr.pop(m)
 		return m
 	}
 	r.shared = true
-	q.advance(r)
+	mr.advance(r)
 	return m
 }
 
 // evict moves the oldest message that is not mail to m; there must be one. Mail is never dropped, because
 // it would only be redelivered. The other messages keep their order.
-func (q *msgRing) evict(m *Message) {
+func (mr *msgRing) evict(m *Message) {
 	i := 0
-	for q.at(i).isMail() {
+	for mr.at(i).isMail() {
 		i++
 	}
-	*m = *q.at(i)
+	*m = *mr.at(i)
 	for ; i > 0; i-- {
-		*q.at(i) = *q.at(i - 1)
+		*mr.at(i) = *mr.at(i - 1)
 	}
-	q.pop(new(Message))
+	mr.pop(new(Message))
 }
 
 // advance removes the oldest message, which is the first of r.
-func (q *msgRing) advance(r *slabRange) {
-	q.n--
+func (mr *msgRing) advance(r *slabRange) {
+	mr.n--
 	r.first++
-	if r.first == r.end && (r.end == slabLen || q.ranges > 1) { // the next message is in another range
-		q.dropRange()
+	if r.first == r.end && (r.end == slabLen || mr.ranges > 1) { // the next message is in another range
+		mr.dropRange()
 	}
 }
 
 // dropRange removes the first range, which must be empty.
-func (q *msgRing) dropRange() {
-	r := &q.ring[q.head]
-	if !r.shared && len(q.freeSlabs) < maxFreeSlabs {
-		q.freeSlabs = append(q.freeSlabs, r.slab)
+func (mr *msgRing) dropRange() {
+	r := &mr.ring[mr.head]
+	if !r.shared && len(mr.freeSlabs) < maxFreeSlabs {
+		mr.freeSlabs = append(mr.freeSlabs, r.slab)
 	}
 	*r = slabRange{}
-	q.head = (q.head + 1) & (len(q.ring) - 1)
-	q.ranges--
+	mr.head = (mr.head + 1) & (len(mr.ring) - 1)
+	mr.ranges--
 }
 
 // A batch collects decoded messages before they are put into an inbox. The zero batch is empty.

@@ -74,21 +74,21 @@ type noticeSender struct {
 // time out.
 const maxNotices = 65_536
 
-func (q *noticeSender) add(n notice) {
+func (s *noticeSender) add(n notice) {
 	n.m.Data, n.m.Header = nil, nil // not needed, and no longer counted by the inbox
-	if !q.queue.Offer(n, maxNotices) {
-		q.dropped.Add(1)
+	if !s.queue.Offer(n, maxNotices) {
+		s.dropped.Add(1)
 	}
 }
 
 // run sends the queued notices until the node closes.
-func (q *noticeSender) run() { q.queue.Run(q.scope.Done, q.send) }
+func (s *noticeSender) run() { s.queue.Run(s.scope.Done, s.send) }
 
 // send sends a batch of notices. Rejections of one-way messages from the same sender are combined into one
 // nack.
-func (q *noticeSender) send(batch []notice) {
-	if lost := q.dropped.Swap(0); lost > 0 {
-		q.log.Warn("too many acknowledgements and rejections are queued; some were dropped", "pid", q.cfg.pid, "messages", lost)
+func (s *noticeSender) send(batch []notice) {
+	if lost := s.dropped.Swap(0); lost > 0 {
+		s.log.Warn("too many acknowledgements and rejections are queued; some were dropped", "pid", s.cfg.pid, "messages", lost)
 	}
 	type peer struct {
 		pid   PID
@@ -100,29 +100,29 @@ func (q *noticeSender) send(batch []notice) {
 		var err error
 		switch n, m := &batch[i], &batch[i].m; {
 		case n.vitalsRequest != nil:
-			address := n.vitalsRequest.Append([]byte(q.subj.Reply(string(m.From), string(q.cfg.pid))))
-			err = q.nc.Publish(string(address), q.vitals().Append(nil))
+			address := n.vitalsRequest.Append([]byte(s.subj.Reply(string(m.From), string(s.cfg.pid))))
+			err = s.nc.Publish(string(address), s.vitals().Append(nil))
 		case m.replyState() != nil && n.code != "":
-			err = m.reply(q.scope.Ctx, wire.KindError, n.code, []byte(rejectionError(n.code).Error()))
+			err = m.reply(s.scope.Ctx, wire.KindError, n.code, []byte(rejectionError(n.code).Error()))
 		case m.replyState() != nil && n.refused:
-			err = m.reply(q.scope.Ctx, wire.KindFull, "", nil)
+			err = m.reply(s.scope.Ctx, wire.KindFull, "", nil)
 		case m.replyState() != nil:
-			err = m.reply(q.scope.Ctx, wire.KindAck, "", nil)
+			err = m.reply(s.scope.Ctx, wire.KindAck, "", nil)
 		case m.source == nil: // a plain NATS client without a reply subject
-		case m.From == q.cfg.pid && m.source.nonce == q.nonce:
-			q.bounces.add(bounceItem{to: m.From, id: m.ID, err: rejectionError(n.code)})
+		case m.From == s.cfg.pid && m.source.nonce == s.nonce:
+			s.bounces.add(bounceItem{to: m.From, id: m.ID, err: rejectionError(n.code)})
 		default:
 			p := peer{m.From, m.source.nonce, n.code}
 			nacks[p] = append(nacks[p], m.ID)
 		}
 		if err != nil && !errors.Is(err, ErrReplied) {
-			q.log.Debug("cannot notify the sender", "pid", q.cfg.pid, "to", batch[i].m.From, "err", err)
+			s.log.Debug("cannot notify the sender", "pid", s.cfg.pid, "to", batch[i].m.From, "err", err)
 		}
 	}
 	for p, ids := range nacks {
 		for ids := range slices.Chunk(ids, maxNackIDs) {
-			if err := q.nack(p.pid, p.nonce, p.code, ids); err != nil {
-				q.log.Debug("cannot notify the sender", "pid", q.cfg.pid, "to", p.pid, "err", err)
+			if err := s.nack(p.pid, p.nonce, p.code, ids); err != nil {
+				s.log.Debug("cannot notify the sender", "pid", s.cfg.pid, "to", p.pid, "err", err)
 			}
 		}
 	}
@@ -132,13 +132,13 @@ func (q *noticeSender) send(batch []notice) {
 const maxNackIDs = 1024
 
 // nack tells a sender which of its one-way messages were rejected.
-func (q *noticeSender) nack(to PID, nonce, code string, ids []uint64) error {
+func (s *noticeSender) nack(to PID, nonce, code string, ids []uint64) error {
 	t := wire.Tag{Kind: wire.KindNack, Nonce: nonce, ID: ids[0], Type: code}
 	var data []byte
 	for _, id := range ids[1:] {
 		data = binary.AppendUvarint(data, id)
 	}
-	return q.nc.Publish(string(t.Append([]byte(q.subj.Reply(string(to), string(q.cfg.pid))))), data)
+	return s.nc.Publish(string(t.Append([]byte(s.subj.Reply(string(to), string(s.cfg.pid))))), data)
 }
 
 // rejectionError returns the error for a message that was rejected with the given code.

@@ -40,14 +40,14 @@ func (n *Node) RequestMsg(ctx context.Context, m *Message) (*Message, error) {
 	return n.transport.outbound.request(ctx, m)
 }
 
-func (s *outbound) request(ctx context.Context, m *Message) (*Message, error) {
-	d, err := s.destFor(ctx, m)
+func (out *outbound) request(ctx context.Context, m *Message) (*Message, error) {
+	d, err := out.destFor(ctx, m)
 	if err == nil && d.IsMulticast() {
 		err = &NameError{Field: "pid", Name: d.PID, Reason: "a request goes to one process; Gather asks many"}
 	}
 	var reply *Message
 	if err == nil {
-		reply, err = s.roundTrip(ctx, d, m)
+		reply, err = out.roundTrip(ctx, d, m)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("request to %s: %w", m.target(), err)
@@ -56,45 +56,45 @@ func (s *outbound) request(ctx context.Context, m *Message) (*Message, error) {
 }
 
 // roundTrip sends the request m to d, and returns the reply.
-func (s *outbound) roundTrip(ctx context.Context, d *publish.Dest, m *Message) (*Message, error) {
-	if err := s.draining.beginCall(ctx); err != nil {
+func (out *outbound) roundTrip(ctx context.Context, d *publish.Dest, m *Message) (*Message, error) {
+	if err := out.draining.beginCall(ctx); err != nil {
 		return nil, err
 	}
-	defer s.draining.endCall()
+	defer out.draining.endCall()
 	began := time.Now()
 	if err := cmp.Or(wire.CheckHeader(m.Header), wire.CheckType(m.Type)); err != nil {
 		return nil, err
 	}
 	o := publish.Outgoing{Kind: wire.KindRequest, ID: m.ID, Type: m.Type, Header: m.Header, Data: m.Data}
 	if o.ID == 0 {
-		o.ID = s.ids.Add(1)
+		o.ID = out.ids.Add(1)
 	}
-	a, err := s.requestOnce(ctx, d, &o, began)
+	a, err := out.requestOnce(ctx, d, &o, began)
 	if a.Kind == wire.KindFull && d.Service != "" {
-		a, err = s.retryAnycast(ctx, d, &o, began, a)
+		a, err = out.retryAnycast(ctx, d, &o, began, a)
 	}
 	switch {
 	case err != nil:
 		return nil, err
 	case a.Kind == wire.KindReply:
-		return &Message{From: PID(a.From), To: s.cfg.pid, ID: o.ID, Type: a.Type, Data: a.Data}, nil
+		return &Message{From: PID(a.From), To: out.cfg.pid, ID: o.ID, Type: a.Type, Data: a.Data}, nil
 	case a.Err == call.ErrBounced && d.Service != "":
 		return nil, ErrNoReceiver
 	}
-	return nil, s.resultError(ctx, cmp.Or(PID(a.From), PID(d.PID)), a)
+	return nil, out.resultError(ctx, cmp.Or(PID(a.From), PID(d.PID)), a)
 }
 
 // requestOnce sends the request o once, and waits for its result.
-func (s *outbound) requestOnce(ctx context.Context, d *publish.Dest, o *publish.Outgoing, began time.Time) (call.Result, error) {
-	w := s.calls.Open(o.ID, d.PID, d.Service)
+func (out *outbound) requestOnce(ctx context.Context, d *publish.Dest, o *publish.Outgoing, began time.Time) (call.Result, error) {
+	w := out.calls.Open(o.ID, d.PID, d.Service)
 	o.Secret, o.Wait = w.Secret, timeoutMillis(ctx, o.Kind)
-	if err := s.postAwaited(ctx, d, o); err != nil {
-		s.calls.Remove(w)
+	if err := out.postAwaited(ctx, d, o); err != nil {
+		out.calls.Remove(w)
 		return call.Result{}, err
 	}
-	a, err := s.calls.Await(ctx, w, DefaultRequestTimeout)
+	a, err := out.calls.Await(ctx, w, DefaultRequestTimeout)
 	if err == nil {
-		s.calls.Recycle(w)
+		out.calls.Recycle(w)
 	} else if err != ErrClosed { //nolint:errorlint // not a context's cause that wraps ErrClosed
 		err = fmt.Errorf("no answer to message %d within %v: %w", o.ID, time.Since(began).Round(time.Millisecond), err)
 	}
@@ -105,7 +105,7 @@ func (s *outbound) requestOnce(ctx context.Context, d *publish.Dest, o *publish.
 // because a rejected request was never handled. It stops when the same replica rejects o twice, since all
 // are then probably full. It also stops when half of the timeout has passed, since replicas reject requests
 // that are that old.
-func (s *outbound) retryAnycast(ctx context.Context, d *publish.Dest, o *publish.Outgoing, began time.Time, a call.Result) (call.Result, error) {
+func (out *outbound) retryAnycast(ctx context.Context, d *publish.Dest, o *publish.Outgoing, began time.Time, a call.Result) (call.Result, error) {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		var cancel context.CancelFunc
@@ -115,7 +115,7 @@ func (s *outbound) retryAnycast(ctx context.Context, d *publish.Dest, o *publish
 	}
 	for refused := map[string]bool{}; a.Kind == wire.KindFull && !refused[a.From] && time.Since(began) < time.Until(deadline); {
 		refused[a.From] = true
-		next, err := s.requestOnce(ctx, d, o, began)
+		next, err := out.requestOnce(ctx, d, o, began)
 		if next.Err == call.ErrBounced { // no replica is left
 			break
 		}
@@ -128,20 +128,20 @@ func (s *outbound) retryAnycast(ctx context.Context, d *publish.Dest, o *publish
 }
 
 // postAwaited sends o, which awaits a reply or an acknowledgement.
-func (s *outbound) postAwaited(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
-	large := !s.out.FitsOnePart(len(o.Data)) && d.IsUnicast()
-	if PID(d.PID) != s.cfg.pid && (large || s.cfg.gate == nil) {
+func (out *outbound) postAwaited(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
+	large := !out.out.FitsOnePart(len(o.Data)) && d.IsUnicast()
+	if PID(d.PID) != out.cfg.pid && (large || out.cfg.gate == nil) {
 		// Fail while disconnected. A link, or a borrowed connection's reconnect buffer, would deliver o
 		// late.
-		if err := conn.Online(s.nc); err != nil {
+		if err := conn.Online(out.nc); err != nil {
 			return err
 		}
 		if large {
-			s.calls.MarkOnLink(o.Secret)
-			return s.postLinked(ctx, d, o)
+			out.calls.MarkOnLink(o.Secret)
+			return out.postLinked(ctx, d, o)
 		}
 	}
-	return s.post(d, o)
+	return out.post(d, o)
 }
 
 // timeoutMillis returns the sender's timeout for the tag of a message. It returns 0 for a message that only

@@ -52,29 +52,29 @@ func (m *Message) Deadline() (deadline time.Time, ok bool) {
 type latencyEstimate struct{ mean, deviation atomic.Int64 }
 
 // upperBound returns a duration that is enough for nearly every message.
-func (p *latencyEstimate) upperBound() time.Duration {
-	return time.Duration(p.mean.Load() + 2*p.deviation.Load())
+func (e *latencyEstimate) upperBound() time.Duration {
+	return time.Duration(e.mean.Load() + 2*e.deviation.Load())
 }
 
 // tooLate reports whether the sender of m has timed out, or will before a handler could finish. began is
 // the current time, or zero if m has no deadline.
-func (p *latencyEstimate) tooLate(m *Message) (began time.Time, late bool) {
+func (e *latencyEstimate) tooLate(m *Message) (began time.Time, late bool) {
 	deadline, ok := m.Deadline()
 	if !ok {
 		return began, false
 	}
 	began = time.Now()
 	left := deadline.Sub(began)
-	return began, left <= 0 || left < p.upperBound() && left < m.replyState().timeout/2
+	return began, left <= 0 || left < e.upperBound() && left < m.replyState().timeout/2
 }
 
 // dropIfLate applies latencyEstimate.tooLate to m, which was taken from q. It counts a late message, and
 // sends a rejection if the sender is still waiting.
-func (w *handlerRunner) dropIfLate(q *inbox, m *Message) (began time.Time, late bool) {
+func (r *handlerRunner) dropIfLate(q *inbox, m *Message) (began time.Time, late bool) {
 	if began, late = q.latency.tooLate(m); late {
-		w.expired.Add(1)
+		r.expired.Add(1)
 		if until, _ := m.Deadline(); began.Before(until) {
-			w.notices.add(notice{m: *m, refused: true})
+			r.notices.add(notice{m: *m, refused: true})
 		}
 	}
 	return began, late
@@ -83,8 +83,8 @@ func (w *handlerRunner) dropIfLate(q *inbox, m *Message) (began time.Time, late 
 // admitToReceive is called before Receive returns a message whose sender waits. It returns false if m is
 // late. Otherwise it records the time, so that the reply can update the latency estimate; Receive itself
 // cannot see when the program is done with m.
-func (w *handlerRunner) admitToReceive(m *Message) bool {
-	began, late := w.dropIfLate(w.inbox, m)
+func (r *handlerRunner) admitToReceive(m *Message) bool {
+	began, late := r.dropIfLate(r.inbox, m)
 	if rs := m.replyState(); !late && !began.IsZero() {
 		rs.queuedFor = max(1, began.Sub(rs.deadline)+rs.timeout)
 	}
@@ -93,12 +93,12 @@ func (w *handlerRunner) admitToReceive(m *Message) bool {
 
 // record adds a sample for a handler that started at began and has just returned. Outliers are capped,
 // because one very slow message says little about the others.
-func (p *latencyEstimate) record(began time.Time) {
+func (e *latencyEstimate) record(began time.Time) {
 	if began.IsZero() {
 		return
 	}
-	took, mean := time.Since(began), p.mean.Load()
-	off := int64(min(took, max(2*p.upperBound(), time.Millisecond))) - mean
-	p.mean.Store(mean + off/8)
-	p.deviation.Store(p.deviation.Load() + (max(off, -off)-p.deviation.Load())/4)
+	took, mean := time.Since(began), e.mean.Load()
+	off := int64(min(took, max(2*e.upperBound(), time.Millisecond))) - mean
+	e.mean.Store(mean + off/8)
+	e.deviation.Store(e.deviation.Load() + (max(off, -off)-e.deviation.Load())/4)
 }

@@ -73,37 +73,37 @@ type outbound struct {
 }
 
 // dest returns the destination for to, or an error if nothing can be sent.
-func (s *outbound) dest(ctx context.Context, to PID) (*publish.Dest, error) {
-	if err := s.draining.checkCanSend(ctx); err != nil {
+func (out *outbound) dest(ctx context.Context, to PID) (*publish.Dest, error) {
+	if err := out.draining.checkCanSend(ctx); err != nil {
 		return nil, err
 	}
-	return s.out.To(string(to))
+	return out.out.To(string(to))
 }
 
 // destFor is like dest, for the receiver or the topic of m.
-func (s *outbound) destFor(ctx context.Context, m *Message) (*publish.Dest, error) {
+func (out *outbound) destFor(ctx context.Context, m *Message) (*publish.Dest, error) {
 	if m.Topic == "" {
-		return s.dest(ctx, m.To)
+		return out.dest(ctx, m.To)
 	}
 	if m.To != "" && m.To != Everyone && m.To != External {
 		return nil, &NameError{Field: "pid", Name: string(m.To), Reason: "a message to a topic cannot also have a receiver"}
 	}
-	if err := s.draining.checkCanSend(ctx); err != nil {
+	if err := out.draining.checkCanSend(ctx); err != nil {
 		return nil, err
 	}
 	if m.To == External {
-		return s.out.ToSubject(m.Topic)
+		return out.out.ToSubject(m.Topic)
 	}
-	return s.out.ToTopic(m.Topic)
+	return out.out.ToTopic(m.Topic)
 }
 
-func (s *outbound) send(ctx context.Context, to PID, data []byte) error {
-	if s.cfg.mode > Fast || !s.out.FitsOnePart(len(data)) {
-		return s.sendMsg(ctx, &Message{To: to, Data: data})
+func (out *outbound) send(ctx context.Context, to PID, data []byte) error {
+	if out.cfg.mode > Fast || !out.out.FitsOnePart(len(data)) {
+		return out.sendMsg(ctx, &Message{To: to, Data: data})
 	}
-	d, err := s.dest(ctx, to)
+	d, err := out.dest(ctx, to)
 	if err == nil {
-		err = s.post(d, &publish.Outgoing{Kind: d.OneWayKind, ID: s.ids.Add(1), Data: data, TTL: s.cfg.offline.TTL})
+		err = out.post(d, &publish.Outgoing{Kind: d.OneWayKind, ID: out.ids.Add(1), Data: data, TTL: out.cfg.offline.TTL})
 	}
 	if err != nil {
 		return fmt.Errorf("send to %s: %w", to, err)
@@ -111,13 +111,13 @@ func (s *outbound) send(ctx context.Context, to PID, data []byte) error {
 	return nil
 }
 
-func (s *outbound) sendMsg(ctx context.Context, m *Message) error {
-	d, err := s.destFor(ctx, m)
+func (out *outbound) sendMsg(ctx context.Context, m *Message) error {
+	d, err := out.destFor(ctx, m)
 	if err == nil {
 		err = cmp.Or(wire.CheckHeader(m.Header), wire.CheckType(m.Type))
 	}
 	if err == nil {
-		err = s.sendInMode(ctx, d, m)
+		err = out.sendInMode(ctx, d, m)
 	}
 	if err != nil {
 		return fmt.Errorf("send to %s: %w", m.target(), err)
@@ -126,61 +126,61 @@ func (s *outbound) sendMsg(ctx context.Context, m *Message) error {
 }
 
 // sendInMode sends m in its delivery mode.
-func (s *outbound) sendInMode(ctx context.Context, d *publish.Dest, m *Message) error {
+func (out *outbound) sendInMode(ctx context.Context, d *publish.Dest, m *Message) error {
 	o := publish.Outgoing{
 		Kind: d.OneWayKind, ID: m.ID, Type: m.Type, Header: m.Header, Data: m.Data,
-		TTL: cmp.Or(m.TTL, s.cfg.offline.TTL),
+		TTL: cmp.Or(m.TTL, out.cfg.offline.TTL),
 	}
 	if o.ID == 0 {
-		o.ID = s.ids.Add(1)
+		o.ID = out.ids.Add(1)
 	}
-	mode := cmp.Or(m.Mode, s.cfg.mode, Fast)
+	mode := cmp.Or(m.Mode, out.cfg.mode, Fast)
 	switch {
 	case m.Topic != "" && m.Mode > Fast:
 		return &ConfigError{"Mode", "a message to a topic must have mode Fast, because its receivers are not known"}
-	case m.Topic != "", mode == Fast && (s.out.FitsOnePart(len(o.Data)) || PID(d.PID) == s.cfg.pid):
-		return s.post(d, &o)
+	case m.Topic != "", mode == Fast && (out.out.FitsOnePart(len(o.Data)) || PID(d.PID) == out.cfg.pid):
+		return out.post(d, &o)
 	}
-	if err := s.draining.beginCall(ctx); err != nil {
+	if err := out.draining.beginCall(ctx); err != nil {
 		return err
 	}
-	defer s.draining.endCall()
+	defer out.draining.endCall()
 	switch {
 	case mode == Acked:
-		return s.postAcked(ctx, d, m.Ack, &o)
+		return out.postAcked(ctx, d, m.Ack, &o)
 	case mode == Durable:
-		return s.postMail(ctx, d, m.ID != 0, &o)
+		return out.postMail(ctx, d, m.ID != 0, &o)
 	case mode == Fast: // a large message; like a small one, it fails while disconnected
-		if err := conn.Online(s.nc); err != nil {
+		if err := conn.Online(out.nc); err != nil {
 			return err
 		}
-		return s.postReliable(ctx, d, &o)
+		return out.postReliable(ctx, d, &o)
 	case mode == Reliable:
-		return s.postReliable(ctx, d, &o)
+		return out.postReliable(ctx, d, &o)
 	default:
 		return &ConfigError{"Mode", mode.String() + " is not a valid Mode"}
 	}
 }
 
 // post publishes o, or puts it into the node's own inbox.
-func (s *outbound) post(d *publish.Dest, o *publish.Outgoing) error {
-	if PID(d.PID) == s.cfg.pid {
-		s.sent.Add(1)
-		s.inbound.deliverLocal(o)
+func (out *outbound) post(d *publish.Dest, o *publish.Outgoing) error {
+	if PID(d.PID) == out.cfg.pid {
+		out.sent.Add(1)
+		out.inbound.deliverLocal(o)
 		return nil
 	}
-	err := s.out.Post(d, o)
+	err := out.out.Post(d, o)
 	if err == nil {
-		s.sent.Add(1)
+		out.sent.Add(1)
 	}
 	return err
 }
 
 // postLinked sends o on the link to d. It blocks while the window is full.
-func (s *outbound) postLinked(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
-	err := s.links.send(ctx, d, o)
+func (out *outbound) postLinked(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
+	err := out.links.send(ctx, d, o)
 	if err == nil {
-		s.sent.Add(1)
+		out.sent.Add(1)
 	}
 	return err
 }
@@ -188,29 +188,29 @@ func (s *outbound) postLinked(ctx context.Context, d *publish.Dest, o *publish.O
 // postReliable sends o on the link to d or, for a broadcast, on the link to each other member. A member
 // with a full window does not delay the others, except that a large message goes to at most maxLargeFanout
 // members at a time.
-func (s *outbound) postReliable(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
+func (out *outbound) postReliable(ctx context.Context, d *publish.Dest, o *publish.Outgoing) error {
 	if !d.IsMulticast() {
-		return s.postLinked(ctx, d, o)
+		return out.postLinked(ctx, d, o)
 	}
-	to, limit := s.cfg.peers.otherReceivers(), maxLargeFanout
+	to, limit := out.cfg.peers.otherReceivers(), maxLargeFanout
 	var errs []error
-	if s.out.FitsOnePart(len(o.Data)) {
-		to, errs = s.postWithoutBlocking(ctx, to, o)
+	if out.out.FitsOnePart(len(o.Data)) {
+		to, errs = out.postWithoutBlocking(ctx, to, o)
 		limit = len(to)
 	}
 	if len(to) > 0 {
 		one := *o
-		errs = append(errs, fanOut(to, limit, func(pid PID) error { return s.postCopy(ctx, pid, one) })...)
+		errs = append(errs, fanOut(to, limit, func(pid PID) error { return out.postCopy(ctx, pid, one) })...)
 	}
 	return errors.Join(errs...)
 }
 
 // postWithoutBlocking sends o to the members whose windows have space, and returns the others.
-func (s *outbound) postWithoutBlocking(ctx context.Context, to []PID, o *publish.Outgoing) (slow []PID, errs []error) {
+func (out *outbound) postWithoutBlocking(ctx context.Context, to []PID, o *publish.Outgoing) (slow []PID, errs []error) {
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	stop() // a canceled context keeps postCopy from waiting for window space
 	for _, pid := range to {
-		switch err := s.postCopy(ctx, pid, *o); {
+		switch err := out.postCopy(ctx, pid, *o); {
 		case errors.Is(err, context.Canceled):
 			slow = append(slow, pid)
 		case err != nil:
@@ -241,11 +241,11 @@ func fanOut(to []PID, limit int, f func(PID) error) []error {
 }
 
 // postCopy sends the broadcast o to one member, on its link.
-func (s *outbound) postCopy(ctx context.Context, to PID, o publish.Outgoing) error {
-	d, err := s.out.To(string(to))
+func (out *outbound) postCopy(ctx context.Context, to PID, o publish.Outgoing) error {
+	d, err := out.out.To(string(to))
 	if err == nil {
 		o.Kind = d.OneWayKind
-		err = s.postLinked(ctx, d, &o)
+		err = out.postLinked(ctx, d, &o)
 	}
 	if err != nil {
 		return Undeliverable{To: to, ID: o.ID, Err: err}
@@ -255,26 +255,26 @@ func (s *outbound) postCopy(ctx context.Context, to PID, o publish.Outgoing) err
 
 // postMail returns when the mail stream has stored o. For a broadcast, it stores one message for each other
 // process that is a member or has a mailbox. chosen means that the caller chose the message's ID.
-func (s *outbound) postMail(ctx context.Context, d *publish.Dest, chosen bool, o *publish.Outgoing) error {
-	if s.cfg.mail == nil {
+func (out *outbound) postMail(ctx context.Context, d *publish.Dest, chosen bool, o *publish.Outgoing) error {
+	if out.cfg.mail == nil {
 		return ErrNoMail
 	}
 	m := &mail.Message{
 		ID: o.ID, Chosen: chosen, Type: o.Type, Header: o.Header, Data: o.Data,
 	}
-	if err := s.mail.Ready(ctx, m); err != nil {
+	if err := out.mail.Ready(ctx, m); err != nil {
 		return err
 	}
 	if !d.IsMulticast() {
-		return s.mail.Post(ctx, d.PID, m)
+		return out.mail.Post(ctx, d.PID, m)
 	}
-	owners, err := s.mail.Owners(ctx)
+	owners, err := out.mail.Owners(ctx)
 	if err != nil {
 		return err
 	}
 	to := []string{}
-	known := map[string]bool{string(s.cfg.pid): true}
-	for _, pid := range s.cfg.peers.otherReceivers() {
+	known := map[string]bool{string(out.cfg.pid): true}
+	for _, pid := range out.cfg.peers.otherReceivers() {
 		to = append(to, string(pid))
 		known[string(pid)] = true
 	}
@@ -285,7 +285,7 @@ func (s *outbound) postMail(ctx context.Context, d *publish.Dest, chosen bool, o
 		}
 	}
 	var errs []error
-	for i, err := range s.mail.PostAll(ctx, to, m) {
+	for i, err := range out.mail.PostAll(ctx, to, m) {
 		if err != nil {
 			errs = append(errs, Undeliverable{To: PID(to[i]), ID: o.ID, Err: err})
 		}

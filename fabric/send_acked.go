@@ -13,7 +13,7 @@ import (
 
 // postAcked sends o and waits for the receiver's acknowledgement. For a broadcast, it sends o to each other
 // member, and waits for all of them.
-func (s *outbound) postAcked(ctx context.Context, d *publish.Dest, ack Ack, o *publish.Outgoing) error {
+func (out *outbound) postAcked(ctx context.Context, d *publish.Dest, ack Ack, o *publish.Outgoing) error {
 	switch ack {
 	case Accepted:
 		o.Kind = wire.KindAccept
@@ -23,25 +23,25 @@ func (s *outbound) postAcked(ctx context.Context, d *publish.Dest, ack Ack, o *p
 		return &ConfigError{"Ack", ack.String() + " is not a valid Ack"}
 	}
 	if !d.IsMulticast() {
-		return s.awaitAck(ctx, s.startAcked(ctx, d, o))
+		return out.awaitAck(ctx, out.startAcked(ctx, d, o))
 	}
-	if !s.out.FitsOnePart(len(o.Data)) {
+	if !out.out.FitsOnePart(len(o.Data)) {
 		one := *o
-		return errors.Join(fanOut(s.cfg.peers.otherReceivers(), maxLargeFanout, func(pid PID) error { return s.postAckedCopy(ctx, pid, &one) })...)
+		return errors.Join(fanOut(out.cfg.peers.otherReceivers(), maxLargeFanout, func(pid PID) error { return out.postAckedCopy(ctx, pid, &one) })...)
 	}
 	ctx, cancel := withDefaultTimeout(ctx) // one timeout for all, because several may be silent
 	defer cancel()
 	var open []*ackWait
-	for _, pid := range s.cfg.peers.otherReceivers() {
-		d, err := s.out.To(string(pid))
+	for _, pid := range out.cfg.peers.otherReceivers() {
+		d, err := out.out.To(string(pid))
 		if err != nil {
 			return err // cannot happen: the PIDs in a view are valid
 		}
-		open = append(open, s.startAcked(ctx, d, o))
+		open = append(open, out.startAcked(ctx, d, o))
 	}
 	var errs []error
 	for _, w := range open {
-		if err := s.awaitAck(ctx, w); err != nil {
+		if err := out.awaitAck(ctx, w); err != nil {
 			errs = append(errs, Undeliverable{To: PID(w.call.From), ID: o.ID, Err: err})
 		}
 	}
@@ -49,10 +49,10 @@ func (s *outbound) postAcked(ctx context.Context, d *publish.Dest, ack Ack, o *p
 }
 
 // postAckedCopy sends the broadcast o to one member, and waits for its acknowledgement.
-func (s *outbound) postAckedCopy(ctx context.Context, to PID, o *publish.Outgoing) error {
-	d, err := s.out.To(string(to))
+func (out *outbound) postAckedCopy(ctx context.Context, to PID, o *publish.Outgoing) error {
+	d, err := out.out.To(string(to))
 	if err == nil {
-		err = s.awaitAck(ctx, s.startAcked(ctx, d, o))
+		err = out.awaitAck(ctx, out.startAcked(ctx, d, o))
 	}
 	if err != nil {
 		return Undeliverable{To: to, ID: o.ID, Err: err}
@@ -68,23 +68,23 @@ type ackWait struct {
 }
 
 // startAcked sends o, which awaits an acknowledgement. The caller must pass the result to awaitAck.
-func (s *outbound) startAcked(ctx context.Context, d *publish.Dest, o *publish.Outgoing) *ackWait {
-	w := &ackWait{began: time.Now(), call: s.calls.Open(o.ID, d.PID, "")}
+func (out *outbound) startAcked(ctx context.Context, d *publish.Dest, o *publish.Outgoing) *ackWait {
+	w := &ackWait{began: time.Now(), call: out.calls.Open(o.ID, d.PID, "")}
 	sent := *o
 	sent.Secret, sent.Wait = w.call.Secret, timeoutMillis(ctx, o.Kind)
-	w.err = s.postAwaited(ctx, d, &sent)
+	w.err = out.postAwaited(ctx, d, &sent)
 	if w.err != nil {
-		s.calls.Remove(w.call)
+		out.calls.Remove(w.call)
 	}
 	return w
 }
 
 // awaitAck returns nil when the message of w is acknowledged.
-func (s *outbound) awaitAck(ctx context.Context, w *ackWait) error {
+func (out *outbound) awaitAck(ctx context.Context, w *ackWait) error {
 	if w.err != nil {
 		return w.err
 	}
-	a, err := s.calls.Await(ctx, w.call, DefaultRequestTimeout)
+	a, err := out.calls.Await(ctx, w.call, DefaultRequestTimeout)
 	if err != nil {
 		return fmt.Errorf("%w: no acknowledgement of message %d within %v: %w",
 			ErrUnknownOutcome, w.call.ID, time.Since(w.began).Round(time.Millisecond), err)
@@ -92,5 +92,5 @@ func (s *outbound) awaitAck(ctx context.Context, w *ackWait) error {
 	if a.Kind == wire.KindAck {
 		return nil
 	}
-	return s.resultError(ctx, PID(w.call.From), a)
+	return out.resultError(ctx, PID(w.call.From), a)
 }

@@ -34,7 +34,7 @@ func TestMutants(t *testing.T) {
 		mutant("nobody reminds a holder", "lock/stale_entry.go", "range w.otherPIDs(holders) {", "range w.otherPIDs(nil) {", "TestVeryLateCreate"),
 		mutant("TryAcquire believes an old record", "lock/locker.go", "asked || !r.doubtful", "asked || true", "TestReleasedLocksStayFree"),
 		mutant("a waiter that leaves stores no silence", "internal/lease/await_other.go", "c.storeSilence(ctx)", "", "TestShortLivedWaiters"),
-		mutant("the silence of any revision counts", "internal/lease/timing.go", "rev == v.rev && since.Before", "since.Before", "TestSilencesOfDifferent"),
+		mutant("the silence of any revision counts", "internal/lease/timing.go", "rev == s.rev && since.Before", "since.Before", "TestSilencesOfDifferent"),
 		mutant("a signal alone revokes a lock", "lock/revoke.go", " || !revocation.Names(self, r.id)", "", "TestSignalWithoutARecord"),
 		mutant("a revocation stops the work at once", "lock/revoke.go", "r.lock.scope.Finish(", "r.lock.scope.Stop(", "TestRevokeLetsDoFinish"),
 		{

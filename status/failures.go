@@ -81,11 +81,11 @@ func (f *Fabric) addWorkProblem(x *Failure, host string) {
 }
 
 // subject names the work that has failed, for a sentence.
-func (x *Failure) subject() string {
-	if x.Group == "" {
-		return fmt.Sprintf("the program of %s", x.PID)
+func (f *Failure) subject() string {
+	if f.Group == "" {
+		return fmt.Sprintf("the program of %s", f.PID)
 	}
-	return fmt.Sprintf("the work of %s in group %s", x.PID, x.Group)
+	return fmt.Sprintf("the work of %s in group %s", f.PID, f.Group)
 }
 
 // failedTermEvent returns the event that the term with this number of the election name has failed.

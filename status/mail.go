@@ -55,17 +55,17 @@ func (r *reader) readMail(ctx context.Context) (l mailCounts) {
 }
 
 // addTo copies the counts to f, its members and its departures.
-func (l *mailCounts) addTo(f *Fabric) {
-	if l.err != nil {
-		f.Unread = append(f.Unread, Unread{"mail", l.err.Error()})
+func (c *mailCounts) addTo(f *Fabric) {
+	if c.err != nil {
+		f.Unread = append(f.Unread, Unread{"mail", c.err.Error()})
 	}
-	f.DeadLetters = l.dead
-	f.lastDeadLetter, f.deadLetterFill = l.lastDeadLetter, l.deadLetterFill
+	f.DeadLetters = c.dead
+	f.lastDeadLetter, f.deadLetterFill = c.lastDeadLetter, c.deadLetterFill
 	boxes := map[string]*Mail{}
-	for _, pid := range l.owners {
+	for _, pid := range c.owners {
 		boxes[pid] = &Mail{PID: fabric.PID(pid), Mailbox: true}
 	}
-	for pid, n := range l.waiting {
+	for pid, n := range c.waiting {
 		if boxes[pid] == nil {
 			boxes[pid] = &Mail{PID: fabric.PID(pid)}
 		}
@@ -78,7 +78,7 @@ func (l *mailCounts) addTo(f *Fabric) {
 		}
 	}
 	for i := range f.Gone {
-		f.Gone[i].Mail = l.waiting[string(f.Gone[i].PID)]
+		f.Gone[i].Mail = c.waiting[string(f.Gone[i].PID)]
 	}
 }
 

@@ -37,44 +37,44 @@ func newSharePrinter(a *cli.App, f *balanceFlags) *sharePrinter {
 	return r
 }
 
-func (r *sharePrinter) enqueue(s balance.Share) {
-	r.shares.Add(s)
-	r.ready.Set()
+func (sp *sharePrinter) enqueue(s balance.Share) {
+	sp.shares.Add(s)
+	sp.ready.Set()
 }
 
 // printQueued prints the queued changes.
-func (r *sharePrinter) printQueued(g *balance.Group) error {
-	for _, s := range r.shares.Take() {
-		if r.watchOnly {
+func (sp *sharePrinter) printQueued(g *balance.Group) error {
+	for _, s := range sp.shares.Take() {
+		if sp.watchOnly {
 			continue
 		}
-		if !r.app.Table() {
-			if err := r.out.Emit(events.NewBalanced(s)); err != nil {
+		if !sp.app.Table() {
+			if err := sp.out.Emit(events.NewBalanced(s)); err != nil {
 				return err
 			}
 			continue
 		}
 		var members []balance.Placed
-		if !r.static {
+		if !sp.static {
 			members = g.Members()
 		}
-		if err := r.text.printShare(s, members, r.static); err != nil {
+		if err := sp.text.printShare(s, members, sp.static); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (r *sharePrinter) printStatus(text string) {
-	if !r.watchOnly {
-		r.text.printStatus(text)
+func (sp *sharePrinter) printStatus(text string) {
+	if !sp.watchOnly {
+		sp.text.printStatus(text)
 	}
 }
 
 // viewChanges returns a channel that fires when the group's partitions may have changed. It returns nil if
 // the group has no partitions, unless this process only watches.
-func (r *sharePrinter) viewChanges(g *balance.Group) <-chan struct{} {
-	if !r.watchOnly && g.Partitions().Count() == 0 {
+func (sp *sharePrinter) viewChanges(g *balance.Group) <-chan struct{} {
+	if !sp.watchOnly && g.Partitions().Count() == 0 {
 		return nil
 	}
 	ch := wake.NewSignal() // only the newest view matters
@@ -90,18 +90,18 @@ func (r *sharePrinter) viewChanges(g *balance.Group) <-chan struct{} {
 }
 
 // printPartitions prints how many partitions each member has, once per epoch.
-func (r *sharePrinter) printPartitions(p *balance.Partitions) error {
-	if p.Epoch == r.epoch || p.Count() == 0 {
+func (sp *sharePrinter) printPartitions(p *balance.Partitions) error {
+	if p.Epoch == sp.epoch || p.Count() == 0 {
 		return nil
 	}
-	r.epoch = p.Epoch
-	return r.out.Emit(events.NewPartitions(p))
+	sp.epoch = p.Epoch
+	return sp.out.Emit(events.NewPartitions(p))
 }
 
 // memberChanges returns a channel of membership changes that works until the group ends. It returns nil
 // unless this process only watches.
-func (r *sharePrinter) memberChanges(g *balance.Group) <-chan balance.Change {
-	if !r.watchOnly {
+func (sp *sharePrinter) memberChanges(g *balance.Group) <-chan balance.Change {
+	if !sp.watchOnly {
 		return nil
 	}
 	ch := make(chan balance.Change)
@@ -122,22 +122,22 @@ func (r *sharePrinter) memberChanges(g *balance.Group) <-chan balance.Change {
 
 // run prints changes until ctx is canceled or the group ends. Then it leaves, and prints the remaining
 // changes.
-func (r *sharePrinter) run(ctx context.Context, g *balance.Group, leave func(context.Context) error) error {
-	err := r.printQueued(g)
-	if r.text.exact {
-		r.text.printJoined(g.Share(), r.text.workers == 0)
+func (sp *sharePrinter) run(ctx context.Context, g *balance.Group, leave func(context.Context) error) error {
+	err := sp.printQueued(g)
+	if sp.text.exact {
+		sp.text.printJoined(g.Share(), sp.text.workers == 0)
 	}
-	r.printStatus("cluster joined; sleeping until terminated")
-	views, members := r.viewChanges(g), r.memberChanges(g)
+	sp.printStatus("cluster joined; sleeping until terminated")
+	views, members := sp.viewChanges(g), sp.memberChanges(g)
 	for err == nil && ctx.Err() == nil && g.Context().Err() == nil {
 		select {
-		case <-r.ready:
-			err = r.printQueued(g)
+		case <-sp.ready:
+			err = sp.printQueued(g)
 		case <-views:
-			err = r.printPartitions(g.Partitions())
+			err = sp.printPartitions(g.Partitions())
 		case c := <-members:
 			if c.Kind != fabric.Synced {
-				err = r.out.Emit(events.NewGroupChange(c, time.Now()))
+				err = sp.out.Emit(events.NewGroupChange(c, time.Now()))
 			}
 		case <-ctx.Done():
 		case <-g.Context().Done():
@@ -146,15 +146,15 @@ func (r *sharePrinter) run(ctx context.Context, g *balance.Group, leave func(con
 	}
 	if ctx.Err() != nil {
 		err = nil
-		r.printStatus("signal received, will terminate")
+		sp.printStatus("signal received, will terminate")
 	}
-	r.printStatus("will now leave the cluster")
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.app.Opts.Timeout)
+	sp.printStatus("will now leave the cluster")
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), sp.app.Opts.Timeout)
 	defer cancel()
 	leaveErr := leave(limited)
-	err = errors.Join(err, r.printQueued(g), leaveErr)
+	err = errors.Join(err, sp.printQueued(g), leaveErr)
 	if err == nil {
-		r.printStatus("successfully left the cluster")
+		sp.printStatus("successfully left the cluster")
 	}
 	return err
 }

@@ -65,8 +65,8 @@ func encodeLine(token uint64) []byte {
 // load reads the highest token, and truncates a partial line at the end. It also rewrites the last complete
 // line, which may never have reached the disk. A sync alone is not enough, because after a failed sync the
 // kernel may consider the page clean.
-func (s *tokenFile) load() (highest uint64, err error) {
-	data, err := io.ReadAll(s.f)
+func (f *tokenFile) load() (highest uint64, err error) {
+	data, err := io.ReadAll(f.f)
 	if err != nil {
 		return 0, err
 	}
@@ -80,19 +80,19 @@ func (s *tokenFile) load() (highest uint64, err error) {
 		}
 		highest, last = token, l
 	}
-	s.size = int64(len(whole))
+	f.size = int64(len(whole))
 	if rest := data[len(whole):]; len(rest) > 0 {
 		if len(rest) >= len(encodeLine(1<<64-1)) || !isPartialLine(rest) {
 			return 0, fmt.Errorf("%w: it ends with %q", ErrCorrupt, rest)
 		}
-		if err := s.f.Truncate(s.size); err != nil {
+		if err := f.f.Truncate(f.size); err != nil {
 			return 0, err
 		}
 	}
-	if _, err := s.f.WriteAt(last, s.size-int64(len(last))); err != nil {
+	if _, err := f.f.WriteAt(last, f.size-int64(len(last))); err != nil {
 		return 0, err
 	}
-	return highest, s.sync()
+	return highest, f.sync()
 }
 
 // isPartialLine reports whether text has only bytes that an interrupted write of a line can leave.
@@ -101,22 +101,22 @@ func isPartialLine(text []byte) bool {
 }
 
 // save makes token the last one of the file.
-func (s *tokenFile) save(token uint64) error {
-	if s.broken != nil {
-		return s.broken
+func (f *tokenFile) save(token uint64) error {
+	if f.broken != nil {
+		return f.broken
 	}
-	if _, err := s.f.WriteAt(encodeLine(token), s.size); err != nil {
-		if cut := s.f.Truncate(s.size); cut != nil {
-			s.broken = errors.Join(err, cut)
+	if _, err := f.f.WriteAt(encodeLine(token), f.size); err != nil {
+		if cut := f.f.Truncate(f.size); cut != nil {
+			f.broken = errors.Join(err, cut)
 		}
 		return err
 	}
-	if err := s.sync(); err != nil {
-		s.broken = err // the content on disk is unknown, and a second sync would prove nothing
+	if err := f.sync(); err != nil {
+		f.broken = err // the content on disk is unknown, and a second sync would prove nothing
 		return err
 	}
-	s.size += int64(len(encodeLine(token)))
+	f.size += int64(len(encodeLine(token)))
 	return nil
 }
 
-func (s *tokenFile) close() error { return s.f.Close() }
+func (f *tokenFile) close() error { return f.f.Close() }

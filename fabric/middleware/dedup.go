@@ -147,20 +147,20 @@ type dedupCache struct {
 
 // begin returns the entry for a key. If first is true, the caller must handle the message and then call
 // end. Otherwise the message is a duplicate.
-func (s *dedupCache) begin(ctx context.Context, from dedupKey) (o *dedupEntry, first bool, err error) {
+func (c *dedupCache) begin(ctx context.Context, from dedupKey) (o *dedupEntry, first bool, err error) {
 	for {
-		s.mu.Lock()
+		c.mu.Lock()
 		now := time.Now()
-		o := s.entries[from]
-		if o == nil || !o.running && now.Sub(o.since) >= s.window {
+		o := c.entries[from]
+		if o == nil || !o.running && now.Sub(o.since) >= c.window {
 			o = &dedupEntry{key: from, since: now, done: make(chan struct{}), running: true}
-			s.entries[from] = o
-			s.order = append(s.order, o)
-			s.evictOld(now)
-			s.mu.Unlock()
+			c.entries[from] = o
+			c.order = append(c.order, o)
+			c.evictOld(now)
+			c.mu.Unlock()
 			return o, true, nil
 		}
-		s.mu.Unlock()
+		c.mu.Unlock()
 		select {
 		case <-o.done:
 		case <-ctx.Done():
@@ -173,38 +173,38 @@ func (s *dedupCache) begin(ctx context.Context, from dedupKey) (o *dedupEntry, f
 }
 
 // end wakes the goroutines that wait for o.
-func (s *dedupCache) end(o *dedupEntry) {
-	s.mu.Lock()
+func (c *dedupCache) end(o *dedupEntry) {
+	c.mu.Lock()
 	if !o.handled && !o.evicted { // remove a failed message, so that it does not count toward maxKeys
-		i := len(s.order) - 1
-		for s.order[i] != o {
+		i := len(c.order) - 1
+		for c.order[i] != o {
 			i--
 		}
-		s.order = slices.Delete(s.order, i, i+1)
+		c.order = slices.Delete(c.order, i, i+1)
 	}
 	o.running = false
 	if !o.handled || o.evicted {
-		s.evict(o)
+		c.evict(o)
 	}
-	s.mu.Unlock()
+	c.mu.Unlock()
 	close(o.done)
 }
 
-// evictOld evicts the entries that are outside the window or beyond maxKeys. The caller holds s.mu.
-func (s *dedupCache) evictOld(now time.Time) {
+// evictOld evicts the entries that are outside the window or beyond maxKeys. The caller holds c.mu.
+func (c *dedupCache) evictOld(now time.Time) {
 	n := 0
-	for n < len(s.order) && (len(s.order)-n > s.maxKeys || now.Sub(s.order[n].since) >= s.window) {
-		s.evict(s.order[n])
+	for n < len(c.order) && (len(c.order)-n > c.maxKeys || now.Sub(c.order[n].since) >= c.window) {
+		c.evict(c.order[n])
 		n++
 	}
-	clear(s.order[:n]) // the backing array would otherwise keep the entries in memory
-	s.order = s.order[n:]
+	clear(c.order[:n]) // the backing array would otherwise keep the entries in memory
+	c.order = c.order[n:]
 }
 
-// evict deletes o, or marks it for deletion if its message is still being handled. The caller holds s.mu.
-func (s *dedupCache) evict(o *dedupEntry) {
+// evict deletes o, or marks it for deletion if its message is still being handled. The caller holds c.mu.
+func (c *dedupCache) evict(o *dedupEntry) {
 	o.evicted = true
-	if s.entries[o.key] == o && !o.running {
-		delete(s.entries, o.key)
+	if c.entries[o.key] == o && !o.running {
+		delete(c.entries, o.key)
 	}
 }

@@ -49,40 +49,40 @@ func newFastFailDialer(d net.Dialer) *fastFailDialer {
 
 // markConnected records that the process is connected. If the connection has already broken again, the
 // dialer may waste shortDialTimeout once or twice.
-func (m *fastFailDialer) markConnected() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.wasConnected, m.firstRound, m.roundDelayed = true, true, false
+func (ffd *fastFailDialer) markConnected() {
+	ffd.mu.Lock()
+	defer ffd.mu.Unlock()
+	ffd.wasConnected, ffd.firstRound, ffd.roundDelayed = true, true, false
 }
 
 // nextRound records that nats.go has tried all servers and is about to start over.
-func (m *fastFailDialer) nextRound() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if !m.firstRound && !m.roundDelayed {
-		m.maxTimeouts++ // every address has had its turn
+func (ffd *fastFailDialer) nextRound() {
+	ffd.mu.Lock()
+	defer ffd.mu.Unlock()
+	if !ffd.firstRound && !ffd.roundDelayed {
+		ffd.maxTimeouts++ // every address has had its turn
 	}
-	m.firstRound, m.roundDelayed = false, false
+	ffd.firstRound, ffd.roundDelayed = false, false
 }
 
-func (m *fastFailDialer) Dial(network, address string) (net.Conn, error) {
-	d, ok := m.dialerFor(address)
+func (ffd *fastFailDialer) Dial(network, address string) (net.Conn, error) {
+	d, ok := ffd.dialerFor(address)
 	if !ok {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: errAddrDeferred}
 	}
-	c, err := m.dial(d, network, address)
-	m.recordResult(address, err)
+	c, err := ffd.dial(d, network, address)
+	ffd.recordResult(address, err)
 	return c, err
 }
 
 // dialerFor returns the dialer for the next attempt on address, or false if the address is skipped in this
 // round.
-func (m *fastFailDialer) dialerFor(address string) (net.Dialer, bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	n, d := m.timeouts[address], m.Dialer
-	unproven := m.wasConnected && !m.responded[address]
-	if unproven && (m.roundDelayed || m.firstRound && n > 0 || n > m.maxTimeouts) {
+func (ffd *fastFailDialer) dialerFor(address string) (net.Dialer, bool) {
+	ffd.mu.Lock()
+	defer ffd.mu.Unlock()
+	n, d := ffd.timeouts[address], ffd.Dialer
+	unproven := ffd.wasConnected && !ffd.responded[address]
+	if unproven && (ffd.roundDelayed || ffd.firstRound && n > 0 || n > ffd.maxTimeouts) {
 		return d, false
 	}
 	if (n%4 != 0 || n == 0 && unproven) && (d.Timeout == 0 || d.Timeout > shortDialTimeout) {
@@ -92,18 +92,18 @@ func (m *fastFailDialer) dialerFor(address string) (net.Dialer, bool) {
 }
 
 // recordResult records the outcome of an attempt on address.
-func (m *fastFailDialer) recordResult(address string, err error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if len(m.timeouts)+len(m.responded) >= maxTrackedAddrs {
-		clear(m.timeouts)
-		clear(m.responded)
+func (ffd *fastFailDialer) recordResult(address string, err error) {
+	ffd.mu.Lock()
+	defer ffd.mu.Unlock()
+	if len(ffd.timeouts)+len(ffd.responded) >= maxTrackedAddrs {
+		clear(ffd.timeouts)
+		clear(ffd.responded)
 	}
 	if netErr, ok := errors.AsType[net.Error](err); ok && netErr.Timeout() {
-		m.timeouts[address]++
-		m.roundDelayed = m.roundDelayed || !m.responded[address]
+		ffd.timeouts[address]++
+		ffd.roundDelayed = ffd.roundDelayed || !ffd.responded[address]
 		return
 	}
-	delete(m.timeouts, address)
-	m.responded[address] = true
+	delete(ffd.timeouts, address)
+	ffd.responded[address] = true
 }

@@ -26,20 +26,20 @@ type pendingKeyJSON struct {
 // pendingKeyFields is a PendingKey without its JSON methods.
 type pendingKeyFields PendingKey
 
-func (o PendingKey) MarshalJSON() ([]byte, error) {
-	k := pendingKeyJSON{pendingKeyFields: pendingKeyFields(o)}
-	if !utf8.ValidString(o.Key) {
-		k.Bytes = []byte(o.Key)
+func (pk PendingKey) MarshalJSON() ([]byte, error) {
+	k := pendingKeyJSON{pendingKeyFields: pendingKeyFields(pk)}
+	if !utf8.ValidString(pk.Key) {
+		k.Bytes = []byte(pk.Key)
 	}
 	return json.Marshal(k)
 }
 
-func (o *PendingKey) UnmarshalJSON(data []byte) error {
+func (pk *PendingKey) UnmarshalJSON(data []byte) error {
 	var k pendingKeyJSON
 	err := json.Unmarshal(data, &k)
-	*o = PendingKey(k.pendingKeyFields)
+	*pk = PendingKey(k.pendingKeyFields)
 	if k.Bytes != nil {
-		o.Key = string(k.Bytes)
+		pk.Key = string(k.Bytes)
 	}
 	return err
 }

@@ -8,11 +8,11 @@ import (
 )
 
 // Senders returns the PIDs that have links to this node.
-func (s *Links) Senders() map[string]bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (ls *Links) Senders() map[string]bool {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
 	pids := make(map[string]bool)
-	for _, l := range s.links {
+	for _, l := range ls.links {
 		pids[l.From] = true
 	}
 	return pids
@@ -20,30 +20,30 @@ func (s *Links) Senders() map[string]bool {
 
 // ExpireDue reports whether ExpireInterval has passed since Expire last ran. Until then, Expire does
 // nothing.
-func (s *Links) ExpireDue(now time.Time) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return now.Sub(s.lastExpire) >= ExpireInterval
+func (ls *Links) ExpireDue(now time.Time) bool {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	return now.Sub(ls.lastExpire) >= ExpireInterval
 }
 
 // Expire closes links that are unused, links with a stalled message in parts, and streams whose writer has
 // gone silent. incarnations maps those Senders that are in the view to their incarnations. Time during
 // which the node is disconnected does not count, because it could not have received anything. Expire
 // returns the PIDs whose incomplete messages it dropped.
-func (s *Links) Expire(now time.Time, connected bool, incarnations map[string]uint64) (abandoned []string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	since := now.Sub(s.lastExpire)
+func (ls *Links) Expire(now time.Time, connected bool, incarnations map[string]uint64) (abandoned []string) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	since := now.Sub(ls.lastExpire)
 	if since < ExpireInterval {
 		return nil
 	}
 	newest := make(map[string]time.Time) // per sender, the latest activity on any of its message links
-	for _, l := range s.links {
+	for _, l := range ls.links {
 		l.mu.Lock()
 		switch {
 		case !connected:
 			l.lastActive = now
-		case since > 2*ExpireInterval && !s.lastExpire.IsZero():
+		case since > 2*ExpireInterval && !ls.lastExpire.IsZero():
 			l.lastActive = l.lastActive.Add(min(since-ExpireInterval, now.Sub(l.lastActive))) // this process was paused
 		}
 		if !l.isStream && l.lastActive.After(newest[l.From]) {
@@ -51,20 +51,20 @@ func (s *Links) Expire(now time.Time, connected bool, incarnations map[string]ui
 		}
 		l.mu.Unlock()
 	}
-	for _, l := range s.links {
+	for _, l := range ls.links {
 		l.mu.Lock()
 		incarnation, known := incarnations[l.From]
 		if expire, unfinished := l.shouldExpire(now, incarnation, known, l.lastActive.Before(newest[l.From])); expire {
 			if unfinished {
 				abandoned = append(abandoned, l.From)
 			}
-			s.closeLink(l, errdefs.ErrStreamStalled)
+			ls.closeLink(l, errdefs.ErrStreamStalled)
 		}
 		l.mu.Unlock()
 	}
-	s.closed.expire(now, connected)
-	s.pool.trim()
-	s.lastExpire = now
+	ls.closed.expire(now, connected)
+	ls.pool.trim()
+	ls.lastExpire = now
 	return abandoned
 }
 

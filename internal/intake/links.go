@@ -63,66 +63,66 @@ func New(cfg Config) *Links {
 // Find returns the message link that t names, or nil if the process named from has no such link. In that
 // case the link has been forgotten or its first probe was lost, and the sender will find out with its next
 // probe.
-func (s *Links) Find(from string, t wire.Tag) *Link {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.lookup(from, t, false)
+func (ls *Links) Find(from string, t wire.Tag) *Link {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	return ls.lookup(from, t, false)
 }
 
 // lookup returns the link that t names, even if it is closed. It returns nil if the link belongs to another
-// sender, or if its type does not match stream. The caller holds s.mu.
-func (s *Links) lookup(from string, t wire.Tag, stream bool) *Link {
-	l := s.byName(t.Secret)
+// sender, or if its type does not match stream. The caller holds ls.mu.
+func (ls *Links) lookup(from string, t wire.Tag, stream bool) *Link {
+	l := ls.byName(t.Secret)
 	if l == nil || l.From != from || l.Nonce != t.Nonce || l.isStream != stream {
 		return nil
 	}
 	return l
 }
 
-// byName returns the link with the given name, even if it is closed, or nil. The caller holds s.mu.
-func (s *Links) byName(name string) *Link {
-	if l := s.links[name]; l != nil {
+// byName returns the link with the given name, even if it is closed, or nil. The caller holds ls.mu.
+func (ls *Links) byName(name string) *Link {
+	if l := ls.links[name]; l != nil {
 		return l
 	}
-	return s.closed.lookup(name)
+	return ls.closed.lookup(name)
 }
 
 // Probe handles a probe on a message link. The first probe opens the link. incarnation is the sender's, or
 // 0 if the sender is not in the view.
-func (s *Links) Probe(from string, t wire.Tag, incarnation uint64, now time.Time) {
-	s.mu.Lock()
-	l := s.lookup(from, t, false)
-	if l == nil && s.byName(t.Secret) == nil {
-		l = s.openLink(from, t, incarnation)
+func (ls *Links) Probe(from string, t wire.Tag, incarnation uint64, now time.Time) {
+	ls.mu.Lock()
+	l := ls.lookup(from, t, false)
+	if l == nil && ls.byName(t.Secret) == nil {
+		l = ls.openLink(from, t, incarnation)
 	}
-	s.mu.Unlock()
+	ls.mu.Unlock()
 	if l != nil {
 		l.handleProbe(t.Seq, now)
 	}
 }
 
 // openLink creates a link for its first probe. If it rejects the link, it queues a "no such link" reply and
-// returns nil. The caller holds s.mu.
-func (s *Links) openLink(from string, t wire.Tag, incarnation uint64) *Link {
-	l := newLink(s, from, t)
-	if t.ID != 1 || !s.makeRoomFor(from) {
-		s.Acks.Add(l) // without a window, the ack says "no such link"
+// returns nil. The caller holds ls.mu.
+func (ls *Links) openLink(from string, t wire.Tag, incarnation uint64) *Link {
+	l := newLink(ls, from, t)
+	if t.ID != 1 || !ls.makeRoomFor(from) {
+		ls.Acks.Add(l) // without a window, the ack says "no such link"
 		return nil
 	}
-	l.win, l.incarnation = window.NewReceiver(s.initialWindow(from)), incarnation
-	s.links[l.Name] = l
+	l.win, l.incarnation = window.NewReceiver(ls.initialWindow(from)), incarnation
+	ls.links[l.Name] = l
 	return l
 }
 
 // makeRoomFor reports whether a PID may open another message link. If the PID already has MaxLinks, it evicts
 // the least recently used one that has no pending messages. Below the limit it evicts nothing, because the new
 // link need not be the current one: its probe may be a late one from a process that has exited. The caller
-// holds s.mu.
-func (s *Links) makeRoomFor(from string) bool {
+// holds ls.mu.
+func (ls *Links) makeRoomFor(from string) bool {
 	var n int
 	var oldest *Link
 	var used time.Time
-	for _, l := range s.links {
+	for _, l := range ls.links {
 		if l.From != from || l.isStream {
 			continue
 		}
@@ -138,19 +138,19 @@ func (s *Links) makeRoomFor(from string) bool {
 	}
 	oldest.mu.Lock()
 	defer oldest.mu.Unlock()
-	s.closeLink(oldest, nil)
+	ls.closeLink(oldest, nil)
 	return true
 }
 
 // initialWindow returns the window for a new message link from a PID, which is an equal share of the inbox's
 // capacity. Each link with pending messages counts as one share, and all other message links of a PID count as
-// one share together. The caller holds s.mu.
-func (s *Links) initialWindow(from string) window.Grant {
+// one share together. The caller holds ls.mu.
+func (ls *Links) initialWindow(from string) window.Grant {
 	// With a lower maxGranted, senders of small messages would stall too often.
 	const maxGranted = 16_384
 	n := 1
 	counted := map[string]bool{from: true}
-	for _, l := range s.links {
+	for _, l := range ls.links {
 		l.mu.Lock()
 		switch {
 		case l.isStream: // streams have their own budget
@@ -163,36 +163,36 @@ func (s *Links) initialWindow(from string) window.Grant {
 		l.mu.Unlock()
 	}
 	return window.Grant{
-		Seq:   min(max(uint64(s.cfg.Messages/n), wire.FirstGrant.Seq), maxGranted),
-		Bytes: min(max(uint64(s.cfg.Bytes)/uint64(n), wire.FirstGrant.Bytes), wire.MaxWindow),
+		Seq:   min(max(uint64(ls.cfg.Messages/n), wire.FirstGrant.Seq), maxGranted),
+		Bytes: min(max(uint64(ls.cfg.Bytes)/uint64(n), wire.FirstGrant.Bytes), wire.MaxWindow),
 	}
 }
 
 // closeLink closes l. If the sender continues, it gets "no such link", except that a completed stream
-// repeats its final ack. The reader of an incomplete stream gets err. The caller holds s.mu and l.mu.
-func (s *Links) closeLink(l *Link, err error) {
-	delete(s.links, l.Name)
-	s.closed.add(l)
+// repeats its final ack. The reader of an incomplete stream gets err. The caller holds ls.mu and l.mu.
+func (ls *Links) closeLink(l *Link, err error) {
+	delete(ls.links, l.Name)
+	ls.closed.add(l)
 	l.dropPartial()
-	s.widened.Add(-l.extraWindow)
+	ls.widened.Add(-l.extraWindow)
 	st := l.stream
 	l.stream = nil // the reader still has the stream, and can read what is buffered
 	if st == nil || !st.fail(err) {
 		l.win = nil
 	}
 	if st != nil {
-		s.streams.remove(l.From)
+		ls.streams.remove(l.From)
 		st.releaseWindow()
 	}
 }
 
 // Len returns the number of open links.
-func (s *Links) Len() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.links)
+func (ls *Links) Len() int {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	return len(ls.links)
 }
 
 // Reserved returns the bytes that are reserved for messages in parts, both for incomplete ones and for
 // those that the program has not received yet.
-func (s *Links) Reserved() int64 { return s.memory.reserved() }
+func (ls *Links) Reserved() int64 { return ls.memory.reserved() }

@@ -64,44 +64,44 @@ func (t *streamTable) remove(from string) {
 // says that the node accepts new streams; header is that probe's payload. If there is no such link,
 // FindStream returns nil, and a probe gets the reply "no such link". stray is true if something other than
 // a probe arrived on an unknown link.
-func (s *Links) FindStream(from string, t wire.Tag, header []byte, open bool, now time.Time) (l *Link, stray bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (ls *Links) FindStream(from string, t wire.Tag, header []byte, open bool, now time.Time) (l *Link, stray bool) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
 	switch {
-	case s.byName(t.Secret) != nil:
-		return s.lookup(from, t, true), false
+	case ls.byName(t.Secret) != nil:
+		return ls.lookup(from, t, true), false
 	case t.Kind != wire.KindProbe:
 		return nil, true
 	}
-	l = newLink(s, from, t)
+	l = newLink(ls, from, t)
 	l.isStream, l.lastActive = true, now
 	size, n := binary.Uvarint(header)
 	if t.ID != 1 || n <= 0 || len(header)-n > wire.MaxStreamName || !open {
-		s.Acks.Add(l) // without a window, the ack says "no such link"
+		ls.Acks.Add(l) // without a window, the ack says "no such link"
 		return nil, false
 	}
 	incarnation, stated := wire.ParseStreamProbeType(t.Type)
-	if !s.streams.hasRoom(from, !stated) {
+	if !ls.streams.hasRoom(from, !stated) {
 		l.ack.code = wire.CodeTooManyStreams
-		s.Acks.Add(l)
+		ls.Acks.Add(l)
 		return nil, false
 	}
 	st := &Stream{Link: l, Name: string(header[n:]), Size: int64(size) - 1, readable: wake.NewSignal()}
 	st.writer = writer{incarnation: incarnation, legacy: !stated, openedAt: now}
-	st.writer.observe(s.cfg.IncarnationOf(from), now)
+	st.writer.observe(ls.cfg.IncarnationOf(from), now)
 	l.stream = st
 	st.openWindow(now)
-	s.links[l.Name] = l
-	s.streams.add(st)
+	ls.links[l.Name] = l
+	ls.streams.add(st)
 	return l, false
 }
 
 // Accept returns the oldest stream that waits to be accepted, and tells its writer. If there is none, it
 // returns nil and a channel that fires when there may be one.
-func (s *Links) Accept() (st *Stream, retry <-chan struct{}) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	t := &s.streams
+func (ls *Links) Accept() (st *Stream, retry <-chan struct{}) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	t := &ls.streams
 	if len(t.queue) == 0 {
 		return nil, t.queued
 	}
@@ -119,31 +119,31 @@ func (s *Links) Accept() (st *Stream, retry <-chan struct{}) {
 }
 
 // QueuedStreams returns the number of streams that wait to be accepted.
-func (s *Links) QueuedStreams() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.streams.queue)
+func (ls *Links) QueuedStreams() int {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	return len(ls.streams.queue)
 }
 
 // OpenStreams returns the number of streams that the program has not closed.
-func (s *Links) OpenStreams() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.streams.open
+func (ls *Links) OpenStreams() int {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	return ls.streams.open
 }
 
 // AbortOrphans closes the streams whose writers have left the view. It must be called after each change of
 // the view.
-func (s *Links) AbortOrphans(now time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, l := range s.links {
+func (ls *Links) AbortOrphans(now time.Time) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	for _, l := range ls.links {
 		if !l.isStream {
 			continue
 		}
 		l.mu.Lock()
-		if l.stream.writer.observe(s.cfg.IncarnationOf(l.From), now) {
-			s.closeLink(l, writerGoneError{l.From})
+		if l.stream.writer.observe(ls.cfg.IncarnationOf(l.From), now) {
+			ls.closeLink(l, writerGoneError{l.From})
 		}
 		l.mu.Unlock()
 	}

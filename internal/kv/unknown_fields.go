@@ -28,11 +28,11 @@ func UnknownFieldsOf(value []byte, r any) UnknownFields {
 	return rest
 }
 
-// Add returns the JSON object value with the fields of r added. value must have at least one field. Add may
+// Add returns the JSON object value with the fields of f added. value must have at least one field. Add may
 // overwrite value.
-func (r UnknownFields) Add(value []byte) []byte {
-	if len(r) == 0 {
+func (f UnknownFields) Add(value []byte) []byte {
+	if len(f) == 0 {
 		return value
 	}
-	return append(append(value[:len(value)-1], ','), r[1:]...)
+	return append(append(value[:len(value)-1], ','), f[1:]...)
 }

@@ -18,24 +18,24 @@ type candidate struct {
 	deposed    Holder     // set if awaitVacancy returned on evidence that this holder has ended
 }
 
-func (w *candidate) close() {
-	w.stopExitWatch()
-	if w.claimWatch != nil {
-		w.claimWatch.Close()
+func (ca *candidate) close() {
+	ca.stopExitWatch()
+	if ca.claimWatch != nil {
+		ca.claimWatch.Close()
 	}
 }
 
 // awaitVacancy waits until this session may take the claim. It returns the revision for the
 // compare-and-set, and the record of the previous term. If the policy forbids waiting for a holder, the
 // error is [ErrTaken].
-func (w *candidate) awaitVacancy(ctx context.Context, hold *Hold) (rev uint64, last ClaimRecord, err error) {
-	c, p := w.c, w.policy
-	defer w.close()
+func (ca *candidate) awaitVacancy(ctx context.Context, hold *Hold) (rev uint64, last ClaimRecord, err error) {
+	c, p := ca.c, ca.policy
+	defer ca.close()
 	c.seesVacancy.Store(true)
 	e, err := c.s.b.Get(ctx, c.key)
 	for err == nil {
 		var r ClaimRecord
-		w.deposed = Holder{}
+		ca.deposed = Holder{}
 		if e.Value != nil {
 			if r, err = ParseClaim(e); err != nil {
 				break
@@ -49,12 +49,12 @@ func (w *candidate) awaitVacancy(ctx context.Context, hold *Hold) (rev uint64, l
 			if p.Seen != nil {
 				p.Seen(r.Holder(e.Rev))
 			}
-			if free, e, err = w.awaitHolderEnd(ctx, e, r); !free {
+			if free, e, err = ca.awaitHolderEnd(ctx, e, r); !free {
 				continue
 			}
 		}
 		var changed bool
-		if changed, e, err = w.deferToOthers(ctx, e, r); err == nil && !changed {
+		if changed, e, err = ca.deferToOthers(ctx, e, r); err == nil && !changed {
 			return e.Rev, r, nil
 		}
 	}
@@ -72,10 +72,10 @@ type exitWatch struct {
 }
 
 // usable reports whether the watch is still running or has seen the exit.
-func (p *exitWatch) usable() bool {
+func (w *exitWatch) usable() bool {
 	select {
-	case <-p.wait.done:
-		return p.wait.err == nil
+	case <-w.wait.done:
+		return w.wait.err == nil
 	default:
 		return true
 	}
@@ -83,15 +83,15 @@ func (p *exitWatch) usable() bool {
 
 // watchExit watches the process of the holder in r, and stops watching any other. It returns nil if r names
 // no holder.
-func (w *candidate) watchExit(r ClaimRecord) *sharedWait {
-	if p := w.exitWatch; p != nil && p.pid == r.PID && p.inc == r.Inc && p.usable() {
+func (ca *candidate) watchExit(r ClaimRecord) *sharedWait {
+	if p := ca.exitWatch; p != nil && p.pid == r.PID && p.inc == r.Inc && p.usable() {
 		return p.wait
 	}
-	w.stopExitWatch()
+	ca.stopExitWatch()
 	if r.PID == "" {
 		return nil
 	}
-	s := w.c.s
+	s := ca.c.s
 	p := &exitWatch{pid: r.PID, inc: r.Inc}
 	p.wait, p.leave = s.joinSharedWait(waitKey{waitForExit, r.PID, r.Inc}, func(ctx context.Context) error {
 		err := s.awaitProcessExit(ctx, r.PID, r.Inc)
@@ -100,29 +100,29 @@ func (w *candidate) watchExit(r ClaimRecord) *sharedWait {
 		}
 		return err
 	})
-	w.exitWatch = p
+	ca.exitWatch = p
 	return p.wait
 }
 
 // stopExitWatch stops watching the holder's process.
-func (w *candidate) stopExitWatch() {
-	if w.exitWatch != nil {
-		w.exitWatch.leave()
-		w.exitWatch = nil
+func (ca *candidate) stopExitWatch() {
+	if ca.exitWatch != nil {
+		ca.exitWatch.leave()
+		ca.exitWatch = nil
 	}
 }
 
 // watchClaim starts the watch of the claim's record, unless it is running.
-func (w *candidate) watchClaim(ctx context.Context) (err error) {
-	if w.claimWatch == nil {
-		w.claimWatch, err = w.c.s.b.WatchRecord(ctx, w.c.key)
+func (ca *candidate) watchClaim(ctx context.Context) (err error) {
+	if ca.claimWatch == nil {
+		ca.claimWatch, err = ca.c.s.b.WatchRecord(ctx, ca.c.key)
 	}
 	return err
 }
 
 // newerRecord returns the claim's record and true if it is newer than e.
-func (w *candidate) newerRecord(e kv.Entry) (kv.Entry, bool) {
-	entries, _ := w.claimWatch.Take()
+func (ca *candidate) newerRecord(e kv.Entry) (kv.Entry, bool) {
+	entries, _ := ca.claimWatch.Take()
 	for _, n := range entries {
 		if n.Rev > e.Rev {
 			return n, true
@@ -134,46 +134,46 @@ func (w *candidate) newerRecord(e kv.Entry) (kv.Entry, bool) {
 // awaitHolderEnd waits until the incarnation in r is over, or until the claim has a newer record than e,
 // which it then returns. If the policy has this process watch the holder, it also ends the holder's
 // incarnation when the lease expires. With Policy.Depose, evidence of a crash counts as the end.
-func (w *candidate) awaitHolderEnd(ctx context.Context, e kv.Entry, r ClaimRecord) (over bool, _ kv.Entry, err error) {
-	s := w.c.s
-	if w.policy.NoWait {
+func (ca *candidate) awaitHolderEnd(ctx context.Context, e kv.Entry, r ClaimRecord) (over bool, _ kv.Entry, err error) {
+	s := ca.c.s
+	if ca.policy.NoWait {
 		pid, err := s.b.Get(ctx, bucketkey.PIDClaim(r.PID))
 		switch {
 		case err != nil:
 			return false, e, err
 		case isOver(pid, r.Inc):
 			return true, e, nil
-		case isPID(pid) && w.checkEvidence(ctx, e, r) == nil:
-			w.deposed = r.Holder(e.Rev)
+		case isPID(pid) && ca.checkEvidence(ctx, e, r) == nil:
+			ca.deposed = r.Holder(e.Rev)
 			return true, e, nil
 		case isPID(pid):
 			return false, e, ErrTaken
 		}
 		// The PID has no claim, so the holder probably ended long ago: see Conclude.
 	}
-	return w.awaitHolderChange(ctx, e, r)
+	return ca.awaitHolderChange(ctx, e, r)
 }
 
 // awaitHolderChange is the blocking part of awaitHolderEnd.
-func (w *candidate) awaitHolderChange(ctx context.Context, e kv.Entry, r ClaimRecord) (over bool, _ kv.Entry, err error) {
-	if err := w.watchClaim(ctx); err != nil {
+func (ca *candidate) awaitHolderChange(ctx context.Context, e kv.Entry, r ClaimRecord) (over bool, _ kv.Entry, err error) {
+	if err := ca.watchClaim(ctx); err != nil {
 		return false, e, err
 	}
-	w.c.seesVacancy.Store(false)
-	defer w.c.seesVacancy.Store(true)
+	ca.c.seesVacancy.Store(false)
+	defer ca.c.seesVacancy.Store(true)
 	near, nearChanged := true, (<-chan struct{})(nil)
-	if w.policy.WatchesHolder != nil {
-		near, nearChanged = w.policy.WatchesHolder()
+	if ca.policy.WatchesHolder != nil {
+		near, nearChanged = ca.policy.WatchesHolder()
 	}
 	var exited <-chan struct{}
-	if near && w.policy.WatchExit {
-		if exit := w.watchExit(r); exit != nil {
+	if near && ca.policy.WatchExit {
+		if exit := ca.watchExit(r); exit != nil {
 			exited = exit.done
 		}
 	}
-	end, leave := w.c.s.joinEndWait(r.PID, r.Inc, near)
+	end, leave := ca.c.s.joinEndWait(r.PID, r.Inc, near)
 	defer leave()
-	evidence, stop := w.awaitEvidence(ctx, e, r)
+	evidence, stop := ca.awaitEvidence(ctx, e, r)
 	defer stop()
 	for {
 		select {
@@ -182,17 +182,17 @@ func (w *candidate) awaitHolderChange(ctx context.Context, e kv.Entry, r ClaimRe
 		case <-end.done:
 			return end.err == nil, e, end.err
 		case <-evidence:
-			w.deposed = r.Holder(e.Rev)
+			ca.deposed = r.Holder(e.Rev)
 			return true, e, nil
 		case <-exited:
-			if w.exitWatch.usable() {
+			if ca.exitWatch.usable() {
 				return true, e, nil
 			}
 			exited = nil // the process cannot be watched, so wait for the lease
 		case <-nearChanged:
 			return false, e, nil
-		case <-w.claimWatch.Changed():
-			if n, ok := w.newerRecord(e); ok {
+		case <-ca.claimWatch.Changed():
+			if n, ok := ca.newerRecord(e); ok {
 				return false, n, nil
 			}
 		}
@@ -202,22 +202,22 @@ func (w *candidate) awaitHolderChange(ctx context.Context, e kv.Entry, r ClaimRe
 // deferToOthers delays taking a free claim: first for the process that the claim was handed to, then for
 // candidates of higher rank. If a newer record than e appears meanwhile, it returns that record with
 // changed set. A record does not show its age, so the target of a handover always gets the full delay.
-func (w *candidate) deferToOthers(ctx context.Context, e kv.Entry, r ClaimRecord) (changed bool, _ kv.Entry, err error) {
+func (ca *candidate) deferToOthers(ctx context.Context, e kv.Entry, r ClaimRecord) (changed bool, _ kv.Entry, err error) {
 	var wait time.Duration
-	mustWait := r.State == stateHandover && r.To != w.c.s.cfg.PID
+	mustWait := r.State == stateHandover && r.To != ca.c.s.cfg.PID
 	if mustWait {
 		wait = handoverWindow
 	}
 	if e.Value == nil && e.Rev > 0 { // the record was deleted, and its holder may still be working
-		mustWait, wait = true, expiryWait(w.c.s.b.MaxLease())
+		mustWait, wait = true, expiryWait(ca.c.s.b.MaxLease())
 	}
-	if w.policy.Delay != nil && r.To != w.c.s.cfg.PID {
-		wait += w.policy.Delay()
+	if ca.policy.Delay != nil && r.To != ca.c.s.cfg.PID {
+		wait += ca.policy.Delay()
 	}
-	if wait <= 0 || w.policy.NoWait && !mustWait {
+	if wait <= 0 || ca.policy.NoWait && !mustWait {
 		return false, e, nil
 	}
-	if err := w.watchClaim(ctx); err != nil {
+	if err := ca.watchClaim(ctx); err != nil {
 		return false, e, err
 	}
 	timer := time.NewTimer(wait)
@@ -228,8 +228,8 @@ func (w *candidate) deferToOthers(ctx context.Context, e kv.Entry, r ClaimRecord
 			return false, e, context.Cause(ctx)
 		case <-timer.C:
 			return false, e, nil
-		case <-w.claimWatch.Changed():
-			if n, ok := w.newerRecord(e); ok {
+		case <-ca.claimWatch.Changed():
+			if n, ok := ca.newerRecord(e); ok {
 				return true, n, nil
 			}
 		}

@@ -30,16 +30,16 @@ func (p Policy) check(key string) error {
 
 // awaitEvidence calls checkEvidence in the background until stop is called. found is closed when there is
 // evidence.
-func (w *candidate) awaitEvidence(ctx context.Context, e kv.Entry, r ClaimRecord) (found <-chan struct{}, stop func()) {
-	if w.policy.Depose == nil {
+func (ca *candidate) awaitEvidence(ctx context.Context, e kv.Entry, r ClaimRecord) (found <-chan struct{}, stop func()) {
+	if ca.policy.Depose == nil {
 		return nil, func() {}
 	}
 	done := make(chan struct{})
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for w.checkEvidence(ctx, e, r) != nil {
-			if pause.For(ctx, w.c.s.cfg.Lease) != nil {
+		for ca.checkEvidence(ctx, e, r) != nil {
+			if pause.For(ctx, ca.c.s.cfg.Lease) != nil {
 				return
 			}
 		}
@@ -54,14 +54,14 @@ func (w *candidate) awaitEvidence(ctx context.Context, e kv.Entry, r ClaimRecord
 // Two processes would then keep taking the claim from each other. So wrong evidence is accepted only once:
 // if the holder has itself deposed a process that has renewed its session since, the holder must also miss
 // a renewal.
-func (w *candidate) checkEvidence(ctx context.Context, e kv.Entry, r ClaimRecord) error {
-	if w.policy.Depose == nil {
+func (ca *candidate) checkEvidence(ctx context.Context, e kv.Entry, r ClaimRecord) error {
+	if ca.policy.Depose == nil {
 		return ErrTaken
 	}
-	if err := w.policy.Depose(ctx, r.Holder(e.Rev)); err != nil || r.Deposed == "" {
+	if err := ca.policy.Depose(ctx, r.Holder(e.Rev)); err != nil || r.Deposed == "" {
 		return err
 	}
-	s := w.c.s
+	s := ca.c.s
 	before, err := s.b.Get(ctx, bucketkey.Session(r.Deposed))
 	if err != nil || !isSession(before, r.DeposedInc) || before.Rev < e.Rev {
 		return err

@@ -14,22 +14,22 @@ type recentIDs struct {
 const idsPerGeneration = 65_536
 
 // add remembers id as the newest. It returns true if id was not known.
-func (s *recentIDs) add(id string) bool {
-	if s.current == nil {
-		s.current = make(map[string]struct{})
+func (i *recentIDs) add(id string) bool {
+	if i.current == nil {
+		i.current = make(map[string]struct{})
 	}
-	_, known := s.previous[id]
-	n := len(s.current)
-	s.current[strings.Clone(id)] = struct{}{} // clone, or id would keep the message's headers alive
-	known = known || len(s.current) == n
-	if len(s.current) >= idsPerGeneration { // rotate last, because the lookup needed both maps
-		s.previous, s.current = s.current, s.previous
-		clear(s.current)
+	_, known := i.previous[id]
+	n := len(i.current)
+	i.current[strings.Clone(id)] = struct{}{} // clone, or id would keep the message's headers alive
+	known = known || len(i.current) == n
+	if len(i.current) >= idsPerGeneration { // rotate last, because the lookup needed both maps
+		i.previous, i.current = i.current, i.previous
+		clear(i.current)
 	}
 	return !known
 }
 
-func (s *recentIDs) remove(id string) {
-	delete(s.current, id)
-	delete(s.previous, id)
+func (i *recentIDs) remove(id string) {
+	delete(i.current, id)
+	delete(i.previous, id)
 }

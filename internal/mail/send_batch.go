@@ -85,18 +85,18 @@ func (s *Sender) batcherFor(pid string) *sendBatcher {
 // add adds m to an open batch. until is the caller's deadline, or zero. If the batch is new, the caller
 // must call sendOrDefer. If there seems to be no concurrent caller, add returns nil, and the caller must
 // store m itself and then call finishRecord.
-func (q *sendBatcher) add(m *Message, until time.Time, buffers *sync.Pool) (b *outBatch, isNew bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.messages++
-	q.soloStreak++
-	if q.messages > 1 {
-		q.soloStreak = 0
-	} else if q.soloStreak > 1 {
-		q.records++
+func (sb *sendBatcher) add(m *Message, until time.Time, buffers *sync.Pool) (b *outBatch, isNew bool) {
+	sb.mu.Lock()
+	defer sb.mu.Unlock()
+	sb.messages++
+	sb.soloStreak++
+	if sb.messages > 1 {
+		sb.soloStreak = 0
+	} else if sb.soloStreak > 1 {
+		sb.records++
 		return nil, false
 	}
-	for _, open := range slices.Backward(q.batches) {
+	for _, open := range slices.Backward(sb.batches) {
 		if open.deadline.IsZero() == until.IsZero() { // callers with and without deadlines time out differently, so they do not mix
 			b = open
 			break
@@ -109,7 +109,7 @@ func (q *sendBatcher) add(m *Message, until time.Time, buffers *sync.Pool) (b *o
 			b.data = new([]byte)
 		}
 		*b.data = (*b.data)[:0]
-		q.batches = append(q.batches, b)
+		sb.batches = append(sb.batches, b)
 	}
 	*b.data = wire.AppendItem(*b.data, &wire.Item{Kind: wire.KindSend, Type: m.Type, ID: m.ID, Header: m.Header, Data: m.Data})
 	b.count++
@@ -121,57 +121,57 @@ func (q *sendBatcher) add(m *Message, until time.Time, buffers *sync.Pool) (b *o
 
 // sendOrDefer returns true if the caller must store b now, and then call finishRecord. Otherwise
 // finishRecord returns b to another caller, or b is passed to send after firstRetryDelay.
-func (q *sendBatcher) sendOrDefer(b *outBatch, send func(*sendBatcher, *outBatch)) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if !slices.Contains(q.batches, b) {
+func (sb *sendBatcher) sendOrDefer(b *outBatch, send func(*sendBatcher, *outBatch)) bool {
+	sb.mu.Lock()
+	defer sb.mu.Unlock()
+	if !slices.Contains(sb.batches, b) {
 		return false
 	}
-	if q.maySend() {
-		return q.seal(b)
+	if sb.maySend() {
+		return sb.seal(b)
 	}
 	b.flushTimer = time.AfterFunc(firstRetryDelay, func() {
-		q.mu.Lock()
-		taken := q.seal(b)
-		q.mu.Unlock()
+		sb.mu.Lock()
+		taken := sb.seal(b)
+		sb.mu.Unlock()
 		if taken {
-			send(q, b)
+			send(sb, b)
 		}
 	})
 	return false
 }
 
-// maySend reports whether another record may be in flight. The caller holds q.mu.
-func (q *sendBatcher) maySend() bool {
-	return q.messages <= maxUnbatchedMessages || q.records < maxRecordsInFlight
+// maySend reports whether another record may be in flight. The caller holds sb.mu.
+func (sb *sendBatcher) maySend() bool {
+	return sb.messages <= maxUnbatchedMessages || sb.records < maxRecordsInFlight
 }
 
-// seal closes b to further messages. It returns false if b was already sealed. The caller holds q.mu.
-func (q *sendBatcher) seal(b *outBatch) bool {
-	i := slices.Index(q.batches, b)
+// seal closes b to further messages. It returns false if b was already sealed. The caller holds sb.mu.
+func (sb *sendBatcher) seal(b *outBatch) bool {
+	i := slices.Index(sb.batches, b)
 	if i >= 0 {
-		q.batches = slices.Delete(q.batches, i, i+1)
-		q.records++
+		sb.batches = slices.Delete(sb.batches, i, i+1)
+		sb.records++
 	}
 	return i >= 0
 }
 
 // finishRecord notes that a record with that many messages is no longer in flight. If it returns a batch,
 // the caller must store that, and call finishRecord again.
-func (q *sendBatcher) finishRecord(messages int) *outBatch {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.messages -= messages
-	q.records--
-	for _, next := range q.batches {
+func (sb *sendBatcher) finishRecord(messages int) *outBatch {
+	sb.mu.Lock()
+	defer sb.mu.Unlock()
+	sb.messages -= messages
+	sb.records--
+	for _, next := range sb.batches {
 		// If all callers of a small batch have already added their next messages, send those without
 		// waiting for another goroutine.
-		allBack := messages > 1 && next.count >= messages && q.messages <= maxUnbatchedMessages
-		if q.maySend() && (next.flushTimer != nil || allBack) {
+		allBack := messages > 1 && next.count >= messages && sb.messages <= maxUnbatchedMessages
+		if sb.maySend() && (next.flushTimer != nil || allBack) {
 			if next.flushTimer != nil {
 				next.flushTimer.Stop()
 			}
-			q.seal(next)
+			sb.seal(next)
 			return next
 		}
 	}

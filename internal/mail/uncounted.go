@@ -41,11 +41,11 @@ type uncounted struct {
 const doneMarker = '-'
 
 // attemptsOf returns how many attempts there were for the message i of a batch, or that it is done.
-func (s uncounted) attemptsOf(i int) (n int, done bool) {
-	if i >= len(s.Tried) {
+func (u uncounted) attemptsOf(i int) (n int, done bool) {
+	if i >= len(u.Tried) {
 		return 0, false
 	}
-	return max(strings.IndexByte(wire.Base62, s.Tried[i]), 0), s.Tried[i] == doneMarker
+	return max(strings.IndexByte(wire.Base62, u.Tried[i]), 0), u.Tried[i] == doneMarker
 }
 
 // uncounted returns what the next process must know about b. The current delivery of a held message counts

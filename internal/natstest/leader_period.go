@@ -15,8 +15,8 @@ type LeaderPeriod struct {
 	From, To    time.Time
 }
 
-func (b LeaderPeriod) String() string {
-	return fmt.Sprintf("%s term %d token %d from %s to %s", b.PID, b.Term, b.Token, b.From.Format("15:04:05.000"), b.To.Format("15:04:05.000"))
+func (p LeaderPeriod) String() string {
+	return fmt.Sprintf("%s term %d token %d from %s to %s", p.PID, p.Term, p.Token, p.From.Format("15:04:05.000"), p.To.Format("15:04:05.000"))
 }
 
 // InOrder returns the periods sorted by their start. Periods that start at the same instant, as many do in

@@ -23,10 +23,10 @@ func OnLog(f func(slog.Record)) *slog.Logger { return slog.New(logHook(f)) }
 
 type logHook func(slog.Record)
 
-func (f logHook) Enabled(context.Context, slog.Level) bool      { return true }
-func (f logHook) Handle(_ context.Context, r slog.Record) error { f(r); return nil }
-func (f logHook) WithAttrs([]slog.Attr) slog.Handler            { return f }
-func (f logHook) WithGroup(string) slog.Handler                 { return f }
+func (h logHook) Enabled(context.Context, slog.Level) bool      { return true }
+func (h logHook) Handle(_ context.Context, r slog.Record) error { h(r); return nil }
+func (h logHook) WithAttrs([]slog.Attr) slog.Handler            { return h }
+func (h logHook) WithGroup(string) slog.Handler                 { return h }
 
 // serverLog is the server's log, kept in memory.
 type serverLog struct {

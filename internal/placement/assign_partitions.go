@@ -134,12 +134,12 @@ type roundUpCandidate struct {
 	hasExtra  bool // it already has more than its share rounded down
 }
 
-func (f roundUpCandidate) compare(o roundUpCandidate) int {
-	if f.hasExtra != o.hasExtra {
-		if f.hasExtra {
+func (c roundUpCandidate) compare(o roundUpCandidate) int {
+	if c.hasExtra != o.hasExtra {
+		if c.hasExtra {
 			return -1
 		}
 		return 1
 	}
-	return cmp.Compare(o.remainder, f.remainder)
+	return cmp.Compare(o.remainder, c.remainder)
 }

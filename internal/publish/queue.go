@@ -30,9 +30,9 @@ type backlog struct {
 const burstGap = 10 * time.Microsecond
 
 // inBurst records a message at time now, and reports whether it follows the previous one within burstGap.
-func (q *backlog) inBurst(now time.Duration) bool {
-	burst := now-q.lastActive <= burstGap
-	q.lastActive = now
+func (b *backlog) inBurst(now time.Duration) bool {
+	burst := now-b.lastActive <= burstGap
+	b.lastActive = now
 	return burst
 }
 
@@ -41,50 +41,50 @@ func (q *backlog) inBurst(now time.Duration) bool {
 const maxFrame = 12 << 10
 
 // push queues p.
-func (q *backlog) push(p *packet) {
+func (b *backlog) push(p *packet) {
 	if p.dest.OneWayKind == wire.KindBroadcast {
-		q.broadcasts++
+		b.broadcasts++
 	}
-	p.round, p.broadcasts = q.round, q.broadcasts
-	q.packets = append(q.packets, p)
-	q.bytes += p.queuedSize()
+	p.round, p.broadcasts = b.round, b.broadcasts
+	b.packets = append(b.packets, p)
+	b.bytes += p.queuedSize()
 }
 
 // canGrow reports whether n more bytes may be added to the queued packet p.
-func (q *backlog) canGrow(p *packet, n int) bool {
+func (b *backlog) canGrow(p *packet, n int) bool {
 	if p.n >= wire.MaxFrameItems || len(p.buf)+wire.MaxHead+n > maxFrame {
 		return false
 	}
 	if p.dest.OneWayKind != wire.KindBroadcast {
-		return p.broadcasts == q.broadcasts
+		return p.broadcasts == b.broadcasts
 	}
-	return q.packets[len(q.packets)-1] == p
+	return b.packets[len(b.packets)-1] == p
 }
 
 // requeue queues a link packet for retransmission, unless push has already queued it in this round.
-func (q *backlog) requeue(p *packet) {
-	if p.round != q.round {
+func (b *backlog) requeue(p *packet) {
+	if p.round != b.round {
 		p.refs.Add(1)
-		q.packets = append(q.packets, p)
-		q.bytes += p.queuedSize()
+		b.packets = append(b.packets, p)
+		b.bytes += p.queuedSize()
 	}
 }
 
 // takeAll removes and returns all packets. The caller must seal them, and later return the slice with
 // reuse.
-func (q *backlog) takeAll() []*packet {
-	batch := q.packets
-	q.packets, q.spare = q.spare[:0], nil
-	q.round++
-	q.bytes = 0
+func (b *backlog) takeAll() []*packet {
+	batch := b.packets
+	b.packets, b.spare = b.spare[:0], nil
+	b.round++
+	b.bytes = 0
 	return batch
 }
 
-func (q *backlog) reuse(batch []*packet) { q.spare = batch[:0] }
+func (b *backlog) reuse(batch []*packet) { b.spare = batch[:0] }
 
 // messages returns the number of queued messages.
-func (q *backlog) messages() (n int) {
-	for _, p := range q.packets {
+func (b *backlog) messages() (n int) {
+	for _, p := range b.packets {
 		n += p.n
 	}
 	return n

@@ -35,51 +35,51 @@ const (
 )
 
 // Limit returns how many bytes may be in flight. The last message may exceed it.
-func (f *InflightLimit) Limit() uint64 { return max(f.limit, minInflight) }
+func (l *InflightLimit) Limit() uint64 { return max(l.limit, minInflight) }
 
 // Acked returns the total of acknowledged bytes.
-func (f *InflightLimit) Acked() uint64 { return f.acked }
+func (l *InflightLimit) Acked() uint64 { return l.acked }
 
 // HasRoom reports whether another message may be sent.
-func (f *InflightLimit) HasRoom() bool { return f.sent-f.acked < f.Limit() }
+func (l *InflightLimit) HasRoom() bool { return l.sent-l.acked < l.Limit() }
 
 // Sent records a sent message. It calls now only to start a sample, because reading the clock is slow.
-func (f *InflightLimit) Sent(size uint64, now func() time.Time) {
-	f.sent += size
-	if f.sampleBytes == 0 && size > 0 {
-		f.sampleStart, f.sampleEnd, f.sampleBytes = now(), f.sent, f.sent-f.acked
+func (l *InflightLimit) Sent(size uint64, now func() time.Time) {
+	l.sent += size
+	if l.sampleBytes == 0 && size > 0 {
+		l.sampleStart, l.sampleEnd, l.sampleBytes = now(), l.sent, l.sent-l.acked
 	}
 }
 
 // ObserveRTT records a round trip that was measured apart from the samples, by a probe long before the first message.
-func (f *InflightLimit) ObserveRTT(rtt time.Duration) {
-	if !f.hasRTT || rtt < f.minRTT {
-		f.hasRTT, f.minRTT = true, rtt
+func (l *InflightLimit) ObserveRTT(rtt time.Duration) {
+	if !l.hasRTT || rtt < l.minRTT {
+		l.hasRTT, l.minRTT = true, rtt
 	}
 }
 
 // DiscardSample must be called on a retransmission, because the sample then says nothing about the rate.
-func (f *InflightLimit) DiscardSample() { f.sampleBytes = 0 }
+func (l *InflightLimit) DiscardSample() { l.sampleBytes = 0 }
 
 // HandleAck records an ack for bytes more bytes, which may be 0. It updates the limit if the sample is
 // complete.
-func (f *InflightLimit) HandleAck(bytes uint64, now time.Time) {
-	f.acked += bytes
-	if f.sampleBytes == 0 {
+func (l *InflightLimit) HandleAck(bytes uint64, now time.Time) {
+	l.acked += bytes
+	if l.sampleBytes == 0 {
 		return
 	}
-	took := now.Sub(f.sampleStart)
-	if !f.hasRTT { // this ack replies to the probe that preceded the first message
-		f.hasRTT, f.minRTT = true, took
+	took := now.Sub(l.sampleStart)
+	if !l.hasRTT { // this ack replies to the probe that preceded the first message
+		l.hasRTT, l.minRTT = true, took
 	}
-	if f.acked < f.sampleEnd {
+	if l.acked < l.sampleEnd {
 		return
 	}
-	f.minRTT = min(f.minRTT, took)
-	allowed := min(2*f.minRTT+queueAllowance, maxFlightTime)
-	limit := uint64(min(float64(f.sampleBytes)*float64(allowed)/float64(max(took, 1)), maxInflight))
+	l.minRTT = min(l.minRTT, took)
+	allowed := min(2*l.minRTT+queueAllowance, maxFlightTime)
+	limit := uint64(min(float64(l.sampleBytes)*float64(allowed)/float64(max(took, 1)), maxInflight))
 	if took <= allowed {
-		limit = max(limit, f.limit) // a sender with little to send has not tested the path's capacity
+		limit = max(limit, l.limit) // a sender with little to send has not tested the path's capacity
 	}
-	f.limit, f.sampleBytes = limit, 0
+	l.limit, l.sampleBytes = limit, 0
 }

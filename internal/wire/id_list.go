@@ -22,48 +22,48 @@ type IDList struct {
 
 // Add appends an id. It returns false, and changes nothing, if the text would become too long or id
 // is not greater than the last one.
-func (l *IDList) Add(id uint64) bool {
+func (i *IDList) Add(id uint64) bool {
 	switch {
-	case l.n == 0:
-		l.First = id
-	case id <= l.last:
+	case i.n == 0:
+		i.First = id
+	case id <= i.last:
 		return false
-	case l.times > 0 && id-l.last == l.step:
-		l.times++
+	case i.times > 0 && id-i.last == i.step:
+		i.times++
 	default:
-		if len(l.text)+2*maxIDLen+len(":_") > MaxSteps {
+		if len(i.text)+2*maxIDLen+len(":_") > MaxSteps {
 			return false
 		}
-		l.text = l.appendRun(l.text)
-		l.step, l.times = id-l.last, 1
+		i.text = i.appendRun(i.text)
+		i.step, i.times = id-i.last, 1
 	}
-	l.last = id
-	l.n++
+	i.last = id
+	i.n++
 	return true
 }
 
 // appendRun appends the last run to b, the text of the runs before it.
-func (l *IDList) appendRun(b []byte) []byte {
-	if l.times == 0 {
+func (i *IDList) appendRun(b []byte) []byte {
+	if i.times == 0 {
 		return b
 	}
 	if len(b) > 0 {
 		b = append(b, '_')
 	}
-	b = AppendID(b, l.step)
-	if l.times > 1 {
-		b = AppendID(append(b, ':'), uint64(l.times))
+	b = AppendID(b, i.step)
+	if i.times > 1 {
+		b = AppendID(append(b, ':'), uint64(i.times))
 	}
 	return b
 }
 
 // AppendSteps appends the text of the steps.
-func (l *IDList) AppendSteps(b []byte) []byte {
-	b = append(b, l.text...)
-	if l.times > 0 && len(l.text) > 0 {
+func (i *IDList) AppendSteps(b []byte) []byte {
+	b = append(b, i.text...)
+	if i.times > 0 && len(i.text) > 0 {
 		b = append(b, '_')
 	}
-	run := IDList{step: l.step, times: l.times}
+	run := IDList{step: i.step, times: i.times}
 	return append(b, run.appendRun(nil)...)
 }
 

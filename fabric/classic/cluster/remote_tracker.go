@@ -30,11 +30,11 @@ type remoteTracker struct {
 	changed *func([]Remote)
 }
 
-func (w *remoteTracker) init() {
-	w.wake = make(chan struct{}, 1)
-	w.members = make(map[Remote]time.Time)
-	w.closed = make(map[Remote]time.Time)
-	w.joined = make(chan struct{})
+func (t *remoteTracker) init() {
+	t.wake = make(chan struct{}, 1)
+	t.members = make(map[Remote]time.Time)
+	t.closed = make(map[Remote]time.Time)
+	t.joined = make(chan struct{})
 }
 
 // RemoteAdded sets a callback for remotes that come. f is first called for each remote that is here. It
@@ -80,7 +80,7 @@ func (n *Node) RemoteChanged(f func([]Remote)) {
 }
 
 // trackMembers keeps members up to date. It closes synced when members has all remotes that were here at the start.
-func (w *remoteTracker) trackMembers(ctx context.Context, node *fabric.Node, synced chan<- struct{}) {
+func (t *remoteTracker) trackMembers(ctx context.Context, node *fabric.Node, synced chan<- struct{}) {
 	for c, err := range node.Changes(ctx) {
 		r := Remote(c.Member.PID)
 		switch {
@@ -90,149 +90,149 @@ func (w *remoteTracker) trackMembers(ctx context.Context, node *fabric.Node, syn
 			close(synced)
 		case c.Member.PID == node.PID():
 		case c.Kind == fabric.Joined:
-			w.addMember(r, c.Member.Since)
+			t.addMember(r, c.Member.Since)
 		case c.Kind == fabric.Left, c.Kind == fabric.Failed:
-			w.removeMember(r, c.Kind == fabric.Left)
+			t.removeMember(r, c.Kind == fabric.Left)
 		}
 	}
 }
 
-func (w *remoteTracker) addMember(r Remote, since time.Time) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.members[r] = since
-	if closedSince, ok := w.closed[r]; ok && (closedSince.IsZero() || closedSince.Equal(since)) {
-		w.closed[r] = since
+func (t *remoteTracker) addMember(r Remote, since time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.members[r] = since
+	if closedSince, ok := t.closed[r]; ok && (closedSince.IsZero() || closedSince.Equal(since)) {
+		t.closed[r] = since
 		return
 	}
-	delete(w.closed, r)
-	w.announce(r)
+	delete(t.closed, r)
+	t.announce(r)
 }
 
 // removeMember removes a member. Unless it has left, the same process may rejoin, and then stays closed.
-func (w *remoteTracker) removeMember(r Remote, left bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	wasRemote := w.isRemote(r)
-	delete(w.members, r)
+func (t *remoteTracker) removeMember(r Remote, left bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	wasRemote := t.isRemote(r)
+	delete(t.members, r)
 	if left {
-		delete(w.closed, r)
+		delete(t.closed, r)
 	}
 	if wasRemote {
-		w.notifyRemoved(r)
-		w.notifyChanged()
+		t.notifyRemoved(r)
+		t.notifyChanged()
 	}
 }
 
 // closeRemote makes r no remote, although it stays a member. It returns false if r was closed already.
-func (w *remoteTracker) closeRemote(r Remote) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	_, wasClosed := w.closed[r]
-	wasRemote := w.isRemote(r)
-	w.closed[r] = w.members[r]
+func (t *remoteTracker) closeRemote(r Remote) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_, wasClosed := t.closed[r]
+	wasRemote := t.isRemote(r)
+	t.closed[r] = t.members[r]
 	if wasRemote {
-		w.notifyRemoved(r)
-		w.notifyChanged()
+		t.notifyRemoved(r)
+		t.notifyChanged()
 	}
 	return !wasClosed
 }
 
 // reopenRemote undoes closeRemote.
-func (w *remoteTracker) reopenRemote(r Remote) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	_, wasClosed := w.closed[r]
-	delete(w.closed, r)
-	if wasClosed && w.isRemote(r) {
-		w.announce(r)
+func (t *remoteTracker) reopenRemote(r Remote) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_, wasClosed := t.closed[r]
+	delete(t.closed, r)
+	if wasClosed && t.isRemote(r) {
+		t.announce(r)
 	}
 }
 
 // isClosed reports whether r is closed. A closed process that has failed is not, because its PID may already belong to a
 // new process that the view does not show yet.
-func (w *remoteTracker) isClosed(r Remote) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	since, closed := w.closed[r]
-	return closed && since.Equal(w.members[r])
+func (t *remoteTracker) isClosed(r Remote) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	since, closed := t.closed[r]
+	return closed && since.Equal(t.members[r])
 }
 
 // broadcastTargets returns where a broadcast must go: to everyone, or to each remote if a member is closed.
-func (w *remoteTracker) broadcastTargets() (targets []fabric.PID) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if len(w.closed) == 0 {
+func (t *remoteTracker) broadcastTargets() (targets []fabric.PID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.closed) == 0 {
 		return []fabric.PID{fabric.Everyone}
 	}
-	for _, r := range w.remotes() {
+	for _, r := range t.remotes() {
 		targets = append(targets, fabric.PID(r))
 	}
 	return targets
 }
 
 // clearRemotes removes all remotes, because the node has left.
-func (w *remoteTracker) clearRemotes() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	clear(w.members)
+func (t *remoteTracker) clearRemotes() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	clear(t.members)
 }
 
 // The callers of isRemote, announce, the notify methods, queueCallback and remotes hold w.mu.
 
-func (w *remoteTracker) isRemote(r Remote) bool {
-	_, member := w.members[r]
-	_, closed := w.closed[r]
+func (t *remoteTracker) isRemote(r Remote) bool {
+	_, member := t.members[r]
+	_, closed := t.closed[r]
 	return member && !closed
 }
 
 // announce tells the callbacks and the waiting calls of Add that r has become a remote.
-func (w *remoteTracker) announce(r Remote) {
-	close(w.joined)
-	w.joined = make(chan struct{})
-	w.notifyAdded(r)
-	w.notifyChanged()
+func (t *remoteTracker) announce(r Remote) {
+	close(t.joined)
+	t.joined = make(chan struct{})
+	t.notifyAdded(r)
+	t.notifyChanged()
 }
 
-func (w *remoteTracker) notifyAdded(r Remote) {
-	if f := w.added; f != nil {
-		w.queueCallback(func() bool { return w.added == f }, func() { (*f)(r) })
+func (t *remoteTracker) notifyAdded(r Remote) {
+	if f := t.added; f != nil {
+		t.queueCallback(func() bool { return t.added == f }, func() { (*f)(r) })
 	}
 }
 
-func (w *remoteTracker) notifyRemoved(r Remote) {
-	if f := w.removed; f != nil {
-		w.queueCallback(func() bool { return w.removed == f }, func() { (*f)(r) })
+func (t *remoteTracker) notifyRemoved(r Remote) {
+	if f := t.removed; f != nil {
+		t.queueCallback(func() bool { return t.removed == f }, func() { (*f)(r) })
 	}
 }
 
-func (w *remoteTracker) notifyChanged() {
-	if f := w.changed; f != nil {
-		all := w.remotes()
-		w.queueCallback(func() bool { return w.changed == f }, func() { (*f)(all) })
+func (t *remoteTracker) notifyChanged() {
+	if f := t.changed; f != nil {
+		all := t.remotes()
+		t.queueCallback(func() bool { return t.changed == f }, func() { (*f)(all) })
 	}
 }
 
 // queueCallback queues a call of f, which is skipped if valid returns false by then.
-func (w *remoteTracker) queueCallback(valid func() bool, f func()) {
-	w.calls = append(w.calls, func() {
-		w.mu.Lock()
+func (t *remoteTracker) queueCallback(valid func() bool, f func()) {
+	t.calls = append(t.calls, func() {
+		t.mu.Lock()
 		ok := valid()
-		w.mu.Unlock()
+		t.mu.Unlock()
 		if ok {
 			f()
 		}
 	})
 	select {
-	case w.wake <- struct{}{}:
+	case t.wake <- struct{}{}:
 	default:
 	}
 }
 
-func (w *remoteTracker) remotes() []Remote {
-	all := make([]Remote, 0, len(w.members))
-	for r := range w.members {
-		if w.isRemote(r) {
+func (t *remoteTracker) remotes() []Remote {
+	all := make([]Remote, 0, len(t.members))
+	for r := range t.members {
+		if t.isRemote(r) {
 			all = append(all, r)
 		}
 	}
@@ -241,20 +241,20 @@ func (w *remoteTracker) remotes() []Remote {
 }
 
 // runCallbacks runs the queued callbacks until ctx ends.
-func (w *remoteTracker) runCallbacks(ctx context.Context) {
+func (t *remoteTracker) runCallbacks(ctx context.Context) {
 	me := inside.Goroutine()
 	callbackGoroutines.Store(me, nil)
 	defer callbackGoroutines.Delete(me)
 	for {
 		select {
-		case <-w.wake:
+		case <-t.wake:
 		case <-ctx.Done():
 			return
 		}
-		w.mu.Lock()
-		calls := w.calls
-		w.calls = nil
-		w.mu.Unlock()
+		t.mu.Lock()
+		calls := t.calls
+		t.calls = nil
+		t.mu.Unlock()
 		for _, f := range calls {
 			if ctx.Err() == nil {
 				f()
@@ -275,8 +275,8 @@ func inCallback() bool {
 }
 
 // lookUp reports whether r is a remote, and returns a channel that is closed when the next remote joins.
-func (w *remoteTracker) lookUp(r Remote) (known bool, joined <-chan struct{}) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.isRemote(r), w.joined
+func (t *remoteTracker) lookUp(r Remote) (known bool, joined <-chan struct{}) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.isRemote(r), t.joined
 }

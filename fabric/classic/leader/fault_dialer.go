@@ -22,44 +22,44 @@ type faultDialer struct {
 	conns    []net.Conn
 }
 
-func (l *faultDialer) isCut(pid int) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.cut[pid]
+func (d *faultDialer) isCut(pid int) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.cut[pid]
 }
 
 // set breaks or restores the link to one of the peers. peers is their number.
-func (l *faultDialer) set(pid int, cut bool, peers int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.cut == nil {
-		l.cut = map[int]bool{}
+func (d *faultDialer) set(pid int, cut bool, peers int) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.cut == nil {
+		d.cut = map[int]bool{}
 	}
-	l.cut[pid] = cut
+	d.cut[pid] = cut
 	if !cut {
-		delete(l.cut, pid)
+		delete(d.cut, pid)
 	}
-	l.isolated = len(l.cut) > peers/2
-	if l.isolated {
-		for _, c := range l.conns {
+	d.isolated = len(d.cut) > peers/2
+	if d.isolated {
+		for _, c := range d.conns {
 			c.Close()
 		}
-		l.conns = nil
+		d.conns = nil
 	}
 }
 
 // Dial implements nats.CustomDialer.
-func (l *faultDialer) Dial(network, address string) (net.Conn, error) {
+func (d *faultDialer) Dial(network, address string) (net.Conn, error) {
 	c, err := net.DialTimeout(network, address, nats.DefaultTimeout)
 	if err != nil {
 		return nil, err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.isolated {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.isolated {
 		c.Close()
 		return nil, errCut
 	}
-	l.conns = append(l.conns[max(0, len(l.conns)-maxConns+1):], c)
+	d.conns = append(d.conns[max(0, len(d.conns)-maxConns+1):], c)
 	return c, nil
 }

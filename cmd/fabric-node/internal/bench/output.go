@@ -138,20 +138,20 @@ func newStatusLine(a *cli.App) *StatusLine {
 }
 
 // line shows a text. It does no escaping, so the text must contain no line breaks and no user input.
-func (p *StatusLine) line(format string, args ...any) {
-	if p.w == nil {
+func (l *StatusLine) line(format string, args ...any) {
+	if l.w == nil {
 		return
 	}
 	text := fmt.Sprintf(format, args...)
 	text = text[:min(len(text), maxProgress)]
-	fmt.Fprintf(p.w, "\r%-*s", p.shown, text)
-	p.shown = len(text)
+	fmt.Fprintf(l.w, "\r%-*s", l.shown, text)
+	l.shown = len(text)
 }
 
 // clear removes the line.
-func (p *StatusLine) clear() {
-	if p.shown > 0 {
-		p.line("")
-		fmt.Fprint(p.w, "\r")
+func (l *StatusLine) clear() {
+	if l.shown > 0 {
+		l.line("")
+		fmt.Fprint(l.w, "\r")
 	}
 }

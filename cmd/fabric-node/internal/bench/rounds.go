@@ -38,43 +38,43 @@ type timing struct {
 }
 
 // ratio is how many times as fast as plain nats.go the fabric was.
-func (p timing) ratio() float64 { return float64(p.Plain) / float64(p.Fabric) }
+func (t timing) ratio() float64 { return float64(t.Plain) / float64(t.Fabric) }
 
 // runBurst has each side perform n operations. The sides alternate in going first.
-func (d *comparison) runBurst(ctx context.Context, n int) (p timing, err error) {
+func (c *comparison) runBurst(ctx context.Context, n int) (p timing, err error) {
 	p.ops = n
-	d.bursts++
-	if d.bursts%2 == 0 {
-		if p.Fabric, err = d.fabric(ctx, n); err != nil {
+	c.bursts++
+	if c.bursts%2 == 0 {
+		if p.Fabric, err = c.fabric(ctx, n); err != nil {
 			return p, err
 		}
 	}
-	if p.Plain, err = d.plain(ctx, n); err != nil {
+	if p.Plain, err = c.plain(ctx, n); err != nil {
 		return p, err
 	}
-	if d.bursts%2 == 1 {
-		p.Fabric, err = d.fabric(ctx, n)
+	if c.bursts%2 == 1 {
+		p.Fabric, err = c.fabric(ctx, n)
 	}
 	return p, err
 }
 
 // calibrate warms up both sides, and returns the number of operations for a burst.
-func (d *comparison) calibrate(ctx context.Context) (int, error) {
-	if d.minOps == d.maxOps {
-		return d.maxOps, nil
+func (c *comparison) calibrate(ctx context.Context) (int, error) {
+	if c.minOps == c.maxOps {
+		return c.maxOps, nil
 	}
-	for n := min(d.maxOps, max(d.minOps, 64)); ; n = min(d.maxOps, 2*n) {
-		p, err := d.runBurst(ctx, n)
-		if err != nil || n == d.maxOps || min(p.Plain, p.Fabric) >= burstTime {
+	for n := min(c.maxOps, max(c.minOps, 64)); ; n = min(c.maxOps, 2*n) {
+		p, err := c.runBurst(ctx, n)
+		if err != nil || n == c.maxOps || min(p.Plain, p.Fabric) >= burstTime {
 			return n, err
 		}
 	}
 }
 
-// round runs bursts of n operations until d.length has passed.
-func (d *comparison) round(ctx context.Context, n int) (sum timing, err error) {
-	for began := d.now(); d.now().Sub(began) < d.length; {
-		p, err := d.runBurst(ctx, n)
+// round runs bursts of n operations until c.length has passed.
+func (c *comparison) round(ctx context.Context, n int) (sum timing, err error) {
+	for began := c.now(); c.now().Sub(began) < c.length; {
+		p, err := c.runBurst(ctx, n)
 		if err != nil {
 			return sum, err
 		}

@@ -54,71 +54,71 @@ func newAsyncStderr(w io.Writer) *AsyncWriter {
 	})
 }
 
-func (o *AsyncWriter) notifyChanged() {
-	close(o.changed)
-	o.changed = make(chan struct{})
+func (w *AsyncWriter) notifyChanged() {
+	close(w.changed)
+	w.changed = make(chan struct{})
 }
 
 // Write queues a line.
-func (o *AsyncWriter) Write(p []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (w *AsyncWriter) Write(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	switch {
-	case o.err != nil && o.onDrop == nil:
-		return 0, o.err
-	case o.err != nil, o.onDrop != nil && len(o.waiting) >= MaxBuffered:
-		o.dropped++
+	case w.err != nil && w.onDrop == nil:
+		return 0, w.err
+	case w.err != nil, w.onDrop != nil && len(w.waiting) >= MaxBuffered:
+		w.dropped++
 	default:
-		o.waiting = append(o.waiting, p...)
-		o.notifyChanged()
+		w.waiting = append(w.waiting, p...)
+		w.notifyChanged()
 	}
 	return len(p), nil
 }
 
 // writeLoop writes the queued lines until Close. Nothing waits for it, because a write to a full pipe
 // cannot be interrupted.
-func (o *AsyncWriter) writeLoop() {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for o.err == nil {
-		lines, dropped, changed := o.waiting, o.dropped, o.changed
-		o.waiting, o.writing, o.dropped = nil, len(lines), 0
-		o.mu.Unlock()
+func (w *AsyncWriter) writeLoop() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for w.err == nil {
+		lines, dropped, changed := w.waiting, w.dropped, w.changed
+		w.waiting, w.writing, w.dropped = nil, len(lines), 0
+		w.mu.Unlock()
 		if len(lines) == 0 {
 			<-changed
-			o.mu.Lock()
+			w.mu.Lock()
 			continue
 		}
-		err := o.write(lines, dropped)
-		o.mu.Lock()
-		o.writing, o.err = 0, cmp.Or(o.err, err)
-		o.notifyChanged()
+		err := w.write(lines, dropped)
+		w.mu.Lock()
+		w.writing, w.err = 0, cmp.Or(w.err, err)
+		w.notifyChanged()
 	}
 }
 
 // write writes lines, and then reports the lines that were dropped after them.
-func (o *AsyncWriter) write(lines []byte, dropped int) error {
-	if o.onDrop == nil {
-		_, err := o.w.Write(lines)
+func (w *AsyncWriter) write(lines []byte, dropped int) error {
+	if w.onDrop == nil {
+		_, err := w.w.Write(lines)
 		return err
 	}
 	for line := range bytes.Lines(lines) { // one write per line, so that other processes cannot split a line
-		if _, err := o.w.Write(line); err != nil {
-			o.onDrop(1, err)
+		if _, err := w.w.Write(line); err != nil {
+			w.onDrop(1, err)
 		}
 	}
 	if dropped > 0 {
-		o.onDrop(dropped, nil)
+		w.onDrop(dropped, nil)
 	}
 	return nil
 }
 
 // Await returns when at most atMost bytes are waiting, a write has failed, or ctx is canceled.
-func (o *AsyncWriter) Await(ctx context.Context, atMost int) error {
+func (w *AsyncWriter) Await(ctx context.Context, atMost int) error {
 	for {
-		o.mu.Lock()
-		left, err, changed := len(o.waiting)+o.writing, o.err, o.changed
-		o.mu.Unlock()
+		w.mu.Lock()
+		left, err, changed := len(w.waiting)+w.writing, w.err, w.changed
+		w.mu.Unlock()
 		if err != nil || left <= atMost {
 			return err
 		}
@@ -131,13 +131,13 @@ func (o *AsyncWriter) Await(ctx context.Context, atMost int) error {
 }
 
 // Close waits up to limit until all lines are written. Nothing is written after it returns.
-func (o *AsyncWriter) Close(limit time.Duration) error {
+func (w *AsyncWriter) Close(limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	err := o.Await(ctx, 0)
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.err = cmp.Or(o.err, io.ErrClosedPipe)
-	o.notifyChanged()
+	err := w.Await(ctx, 0)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.err = cmp.Or(w.err, io.ErrClosedPipe)
+	w.notifyChanged()
 	return err
 }

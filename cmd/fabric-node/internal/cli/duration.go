@@ -43,12 +43,12 @@ type acceptsDays interface{ AcceptsDays() }
 
 func (withDays) AcceptsDays() {}
 
-func (v withDays) Set(text string) error {
+func (wd withDays) Set(text string) error {
 	d, err := ParseDuration(text)
 	if err != nil {
 		return err
 	}
-	return v.Value.Set(d.String())
+	return wd.Value.Set(d.String())
 }
 
 // AllowDays makes every duration flag of cmd and its subcommands accept days, as [ParseDuration] does.

@@ -66,16 +66,16 @@ func On(w io.Writer) io.Writer {
 	return w
 }
 
-func (s *Terminal) Write(p []byte) (int, error) {
-	text := append(s.partialRune, p...)
+func (t *Terminal) Write(p []byte) (int, error) {
+	text := append(t.partialRune, p...)
 	whole := len(text)
 	for i := max(0, whole-utf8.UTFMax+1); i < whole; i++ {
 		if utf8.RuneStart(text[i]) && !utf8.FullRune(text[i:]) {
 			whole = i
 		}
 	}
-	s.partialRune = append([]byte(nil), text[whole:]...)
-	if _, err := io.WriteString(s.w, Escape(string(text[:whole]), "\n\t")); err != nil {
+	t.partialRune = append([]byte(nil), text[whole:]...)
+	if _, err := io.WriteString(t.w, Escape(string(text[:whole]), "\n\t")); err != nil {
 		return 0, err
 	}
 	return len(p), nil
