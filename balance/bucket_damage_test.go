@@ -84,7 +84,7 @@ func TestMemberRecordRemovedBeforeAView(t *testing.T) {
 
 // The fence of an index has a record that is not the fabric's. The member that should have the index says so once, and
 // has it when somebody has removed that record.
-func TestFenceIsForeign(t *testing.T) {
+func TestForeignFenceIsReportedOnce(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc := s.Connect()
 		n := nodeOn(t, s.Link(), "a")

@@ -106,7 +106,7 @@ func checkViews(list []*roster.View) (wrong []string) {
 	return wrong
 }
 
-func TestCheckMembershipFindsWhatIsPlanted(t *testing.T) {
+func TestCheckMembershipRejectsBadHistories(t *testing.T) {
 	view := func(epoch uint64, pids ...string) *roster.View {
 		v := &roster.View{Epoch: epoch, Token: 1}
 		for _, p := range pids {

@@ -305,7 +305,7 @@ func TestClusterDuplicates(t *testing.T) {
 
 // Defect 12: not every engine reported -1 on leaving. Here Leave of the group and Leave of the node report it
 // once, and nothing after that.
-func TestClusterLeaveTellsOnce(t *testing.T) {
+func TestClusterLeaveReportsTheEmptyShareOnce(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := joinGroup(t, s, "a", Config{}), joinGroup(t, s, "b", Config{Workers: 2})
 		a.awaitShare(t, time.Minute, 0, 1, 3)

@@ -133,7 +133,7 @@ func (h *fakeCoordinator) checkCalls(t *testing.T, pid string, calls []Share) {
 }
 
 // In every view the ranges of all members tile 0 to total-1.
-func TestViewsTile(t *testing.T) {
+func TestRangesCoverAllIndicesInEveryView(t *testing.T) {
 	h := newFakeCoordinator()
 	calls := map[string]*[]Share{}
 	var sources []*fakeSource

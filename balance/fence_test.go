@@ -16,7 +16,7 @@ import (
 )
 
 // A deposed server answers from the past for a while. Get waits until it knows better.
-func TestGetIsNeverOfThePast(t *testing.T) {
+func TestGetRejectsStaleReads(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		g := joinGroup(t, s, "a", Config{Mode: StrictIndex})
 		const read = "$JS.API.STREAM.MSG.GET.KV_fab_c_production"

@@ -12,8 +12,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// TestLevelGroups holds the records of a group beside its claim and view.
-func TestLevelGroups(t *testing.T) {
+// TestGoldenGroupRecords checks that releases agree on the records of a group beside its claim and view.
+func TestGoldenGroupRecords(t *testing.T) {
 	g := natstest.OpenGolden(t, "level1/balance.txt")
 	since := time.Date(2026, 12, 21, 10, 30, 0, 123456789, time.UTC)
 	const inc, token, nonce = 1 << 50, 1<<50 + 7, "nOnCe0123456789abcdefg"

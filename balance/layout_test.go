@@ -367,7 +367,7 @@ func TestClusterNotReady(t *testing.T) {
 }
 
 // A member that is cut off knows that its share may be outdated, before it loses it.
-func TestClusterStale(t *testing.T) {
+func TestClusterStaleShareIsReportedBeforeItsLoss(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := joinGroup(t, s, "a", Config{})
 		a.link.Cut()

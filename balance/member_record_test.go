@@ -180,7 +180,7 @@ func TestMemberRecordsOfShortJobs(t *testing.T) {
 
 // The members of a strict group have asked to keep their places while they restart, and have all left. When others take
 // up the work an hour later, no place is kept.
-func TestPlacesOfALongTimeAgo(t *testing.T) {
+func TestExpiredReservationsAreNotKept(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		cfg := Config{Mode: StrictIndex, Rejoin: 5 * time.Minute}
@@ -354,7 +354,7 @@ func TestClusterReadsAfterAReconnect(t *testing.T) {
 
 // If an incarnation is over while its indices are being taken away, these have no holder. This also holds
 // if its place is kept for the next incarnation.
-func TestPlanFreesWhatAKeptPlaceWasGivingUp(t *testing.T) {
+func TestPlanFreesRevokedIndicesOfAnEndedMember(t *testing.T) {
 	k := placement.Kind{Mode: placement.StrictIndex, Sticky: true}
 	line := func(pid string, inc uint64) *roster.Member {
 		return &roster.Member{PID: pid, Inc: inc, Request: roster.Request{Workers: 1, Membership: inc, Kind: k.String()}}

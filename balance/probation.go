@@ -43,7 +43,7 @@ func (p viewPlanner) probationTime(strikes int) time.Duration {
 // A viewIndex indexes a view by PID, because planning looks up every member.
 type viewIndex struct {
 	members map[string]*roster.Member
-	gone    map[string]int // the strikes of the departed
+	gone    map[string]int // the consecutive failures of each PID that is no longer a member
 }
 
 func indexView(v *roster.View) viewIndex {

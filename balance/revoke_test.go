@@ -86,7 +86,7 @@ func TestClusterStrictIgnoresEvidence(t *testing.T) {
 
 // Share and Partitions read the clock. A process that was stopped for longer than its lease has no index and no
 // partition, even if nothing has told it so yet.
-func TestClusterStrictShareGoesByTheClock(t *testing.T) {
+func TestClusterStrictShareIsEmptyAfterALongPause(t *testing.T) {
 	for _, parts := range []int{0, 1} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			a := joinGroup(t, s, "a", Config{Mode: StrictIndex, Partitions: parts})

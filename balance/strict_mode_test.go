@@ -283,7 +283,7 @@ func runMembership(ctx context.Context, r *rand.Rand, g *Group, link *natstest.L
 }
 
 // When all is quiet again, everything that is wanted is held.
-func TestClusterStrictComesToRest(t *testing.T) {
+func TestClusterStrictAssignsEverythingAfterChurn(t *testing.T) {
 	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		h := &holdings{t: t, by: map[int]string{}}
@@ -316,7 +316,7 @@ func TestClusterStrictComesToRest(t *testing.T) {
 }
 
 // A group that is empty can begin again as another kind, however often.
-func TestClusterKindsFollowEachOther(t *testing.T) {
+func TestClusterEmptyGroupCanChangeItsKind(t *testing.T) {
 	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		for round := range 3 {

@@ -111,7 +111,7 @@ func TestBadCredentials(t *testing.T) {
 	}
 }
 
-func TestInsecureAsksNobody(t *testing.T) {
+func TestInsecureNeedsNoCredentials(t *testing.T) {
 	srv := start(t, embedded.Config{Addr: ":0", Insecure: true})
 	natstest.Dial(t, srv.Addr()).Close()
 	if got, want := srv.ClientURL(), "nats://"+srv.Addr(); got != want {
@@ -154,7 +154,7 @@ func freeAddrs(t *testing.T, n int) []string {
 }
 
 // A file of credentials may have the byte-order mark that editors of Windows write.
-func TestCredentialsWithAMark(t *testing.T) {
+func TestCredentialsWithAByteOrderMark(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "credentials.json")
 	natstest.Check(t, os.WriteFile(path, []byte("\uFEFF"+`{"user":"u","password":"p","system_password":"s","cluster_password":"c"}`+"\r\n"), 0o600))
 	natstest.Must(embedded.SystemUser(path))(t)

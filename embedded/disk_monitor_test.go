@@ -53,7 +53,7 @@ func TestStreamsFollowTheDisk(t *testing.T) {
 
 // In a cluster, each member releases the streams that it has marked, and those of members that are down. A
 // member with a nearly full disk marks a stream again that another has released.
-func TestMarksOfOtherMembers(t *testing.T) {
+func TestDiskMonitorReleasesStreamsOfStoppedServers(t *testing.T) {
 	ctx, s, js := withOwnDisk(t, Config{Name: "self"})
 	f, free, up := s.instance.disk, int64(1<<40), true
 	f.opts.Cluster.Port = 1

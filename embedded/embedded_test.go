@@ -214,7 +214,7 @@ func TestTooManyConnections(t *testing.T) {
 	}
 }
 
-func TestOptionsHaveTheLastWord(t *testing.T) {
+func TestOptionsOverrideConfig(t *testing.T) {
 	var seen server.Options
 	srv := start(t, embedded.Config{Name: "a", Options: func(o *server.Options) {
 		seen = *o.Clone()

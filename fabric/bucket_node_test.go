@@ -205,7 +205,7 @@ func expect(t *testing.T, events <-chan fabric.Event, kind fabric.EventKind) fab
 
 // Somebody changes the bucket's settings while nodes are up: each says which, once,
 // and when they are right again. Nothing ends.
-func TestSettingsAreLookedAt(t *testing.T) {
+func TestChangedBucketSettingsAreReportedOnce(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		n := join(t, s, "a")
 		inc, events := n.Incarnation(), collectEvents(t, n)
@@ -294,7 +294,7 @@ func TestForeignRecordIsReported(t *testing.T) {
 
 // The record that opens the bucket is not the fabric's: who joins says so, and does
 // not write another.
-func TestForeignOpening(t *testing.T) {
+func TestJoinReportsAForeignOpenRecord(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		write(t, s.Connect(), "b", "garbage")

@@ -204,7 +204,7 @@ type reentrantError func() string
 func (a reentrantError) Error() string { return a() }
 
 // The text of a program's error is read while no lock is held, so its Error method may call the node.
-func TestErrorOfMailCallsTheNode(t *testing.T) {
+func TestHandlerErrorMethodMayCallTheNode(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b := join(t, s, "b", mailbox, func(c *fabric.Config) { c.Mailbox.Attempts = 1 })
 		mustSendMail(t, b, "b", "1", "2")

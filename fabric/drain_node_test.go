@@ -318,9 +318,9 @@ func TestDrainMailWithoutReceiver(t *testing.T) {
 	})
 }
 
-// TestReliableNewLife checks that a message goes to the new process if the receiver was replaced while no
+// TestReliableReachesAReplacedReceiver checks that a message goes to the new process if the receiver was replaced while no
 // message was in flight.
-func TestReliableNewLife(t *testing.T) {
+func TestReliableReachesAReplacedReceiver(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		ctx := within(t, time.Minute)

@@ -8,9 +8,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// TestLevelPermissions holds what each role is allowed. Operators have these lists in the
+// TestGoldenPermissions checks that releases agree on what each role is allowed. Operators have these lists in the
 // configurations of their servers: a later level may add subjects, and takes none away.
-func TestLevelPermissions(t *testing.T) {
+func TestGoldenPermissions(t *testing.T) {
 	g := natstest.OpenGolden(t, "level1/permission.txt")
 	cfg := fabric.Config{Cluster: "c1", Env: "test", PID: "a"}
 	leaf := cfg

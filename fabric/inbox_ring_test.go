@@ -22,7 +22,7 @@ func FuzzQueue(f *testing.F) {
 			switch {
 			case op%4 == 0 || q.n == 0:
 				next++
-				q.push(&Message{ID: next, Data: make([]byte, int(op)*8)}) // more than maxGiven, at times
+				q.push(&Message{ID: next, Data: make([]byte, int(op)*8)}) // more than maxInPlaceSize, at times
 				continue
 			case op%8 == 3:
 				s := q.takeFreeSlab()

@@ -106,9 +106,9 @@ func TestBlockedSendOutlivesTheReceiver(t *testing.T) {
 	})
 }
 
-// TestPerhapsReceived: what was received by one who could not say so before it left is not
+// TestUnacknowledgedMessageIsNotReportedAsUndelivered: what was received by one who could not say so before it left is not
 // reported as never delivered.
-func TestPerhapsReceived(t *testing.T) {
+func TestUnacknowledgedMessageIsNotReportedAsUndelivered(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		told := make(chan fabric.Undeliverable, 1)
 		a, la := joinLink(t, s, "a", smallInbox, func(c *fabric.Config) {
@@ -158,9 +158,9 @@ func TestLargeCallToNobody(t *testing.T) {
 	})
 }
 
-// TestReliableNowAndThen: a link that has not been used for long carries the next message,
+// TestReliableAfterALongIdleTime: a link that has not been used for long carries the next message,
 // also of one who is no member.
-func TestReliableNowAndThen(t *testing.T) {
+func TestReliableAfterALongIdleTime(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const almostIdle = 4*time.Minute + 50*time.Second // together they are longer than the receiver keeps an idle link
@@ -219,9 +219,9 @@ func TestFlushIsBoundedAfterProgress(t *testing.T) {
 	})
 }
 
-// TestWhoTakesNone: what goes to everyone is not for a member that takes no messages, and who sends
+// TestSendToAMemberWithoutInbox: what goes to everyone is not for a member that takes no messages, and who sends
 // to it alone learns that at once.
-func TestWhoTakesNone(t *testing.T) {
+func TestSendToAMemberWithoutInbox(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, "a", mailbox), join(t, s, "b", mailbox)
 		join(t, s, "off", func(c *fabric.Config) { c.Inbox.Off = true })

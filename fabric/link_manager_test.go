@@ -16,9 +16,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// TestReliableLives checks that the messages of a process that keeps restarting under one PID are always
+// TestReliableFromARestartingSender checks that the messages of a process that keeps restarting under one PID are always
 // received. Its earlier incarnations do not reduce its window, even if their messages are replayed late.
-func TestReliableLives(t *testing.T) {
+func TestReliableFromARestartingSender(t *testing.T) {
 	s := startServer(t)
 	v := viewWith("a", "b")
 	b := startNode(t, connect(t, s), "b", v, nil)

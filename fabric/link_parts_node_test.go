@@ -176,10 +176,10 @@ func TestLargeRequestIsBounded(t *testing.T) {
 	})
 }
 
-// TestLargeIsTheCallersAgain: a large message is sent from the memory of its sender, who may
+// TestLargeBufferMayBeReusedAfterSend: a large message is sent from the memory of its sender, who may
 // change it as soon as SendMsg has returned, and even if that failed: what was lost on the way
 // is sent again as it was.
-func TestLargeIsTheCallersAgain(t *testing.T) {
+func TestLargeBufferMayBeReusedAfterSend(t *testing.T) {
 	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, link := joinLink(t, s, "a", leaseOf(time.Minute))

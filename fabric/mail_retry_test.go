@@ -145,7 +145,7 @@ func TestMailAfterSequenceRestart(t *testing.T) {
 
 // A recreated stream reuses the sequence number of a message that a process still holds. The new message
 // must be delivered, and finishing the old one must not affect it.
-func TestMailStreamReturnsToNumber(t *testing.T) {
+func TestMailWithAReusedSequenceNumber(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		b := join(t, s, "b", func(c *fabric.Config) { c.Mailbox.On = true })
@@ -171,7 +171,7 @@ func TestMailStreamReturnsToNumber(t *testing.T) {
 
 // In a recreated stream, a plain client's message may have the sequence number of one that was finished
 // long ago.
-func TestPlainMailReturnsToNumber(t *testing.T) {
+func TestPlainMailWithAReusedSequenceNumber(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc, b := s.Connect(), join(t, s, "b", mailbox)
 		for range 2 {

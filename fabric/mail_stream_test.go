@@ -110,7 +110,7 @@ func TestForeignMail(t *testing.T) {
 
 // Nobody can have a message of another taken for a repetition: ids cannot be foreseen.
 // JetStream would say that a message with a known id is there, whoever has stored one with that id.
-func TestStolenID(t *testing.T) {
+func TestMailIDsCannotBePredicted(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a")
 		nc := s.Connect()

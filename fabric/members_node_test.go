@@ -210,7 +210,7 @@ func TestChangesAddUpToTheView(t *testing.T) {
 	})
 }
 
-func TestFoldFindsWhatIsPlanted(t *testing.T) {
+func TestFoldRejectsBadChanges(t *testing.T) {
 	member := func(pid fabric.PID, inc uint64) fabric.Member { return fabric.Member{PID: pid, Incarnation: inc} }
 	for name, changes := range map[string][]fabric.Change{
 		"joined twice":              {{Kind: fabric.Synced}, {Kind: fabric.Joined, Member: member("a", 1)}, {Kind: fabric.Joined, Member: member("a", 2)}},

@@ -7,8 +7,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// TestNamesOfTheWire: the names and the limit that users see are those of the wire.
-func TestNamesOfTheWire(t *testing.T) {
+// TestPublicConstantsMatchTheWireFormat: the names and the limit that users see are those of the wire.
+func TestPublicConstantsMatchTheWireFormat(t *testing.T) {
 	if Everyone != wire.Everyone || External != wire.External {
 		t.Errorf("%q and %q are %q and %q on the wire", Everyone, External, wire.Everyone, wire.External)
 	}

@@ -140,7 +140,7 @@ func TestPassiveSeesTheLastOneLeave(t *testing.T) {
 
 // A node that only looks at the fabric, like those of fabric-node's commands, does not wait long even if
 // the server is far away.
-func TestPassiveFromAfar(t *testing.T) {
+func TestPassiveJoinIsQuickWithHighLatency(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const trip = 100 * time.Millisecond
 		a := join(t, s, "a")

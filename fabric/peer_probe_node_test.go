@@ -250,7 +250,7 @@ func TestShortLeaseAmongLongOnes(t *testing.T) {
 
 // A machine with the coordinator and another member loses its power. The next coordinator watches that member for a
 // lease of its own. A node that looks at the fabric meanwhile does not name it.
-func TestNobodyIsNamedBeyondTheLease(t *testing.T) {
+func TestPassiveNodeOmitsExpiredMembers(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		_, la := joinLink(t, s, "a")
 		_, lb := joinLink(t, s, "b")

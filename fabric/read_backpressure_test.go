@@ -16,7 +16,7 @@ import (
 
 // If the gate was open before a read, the messages of that read fit the channel. This also holds for the
 // shortest possible messages, and with TLS.
-func TestGateLeavesRoom(t *testing.T) {
+func TestGateLeavesRoomForOneRead(t *testing.T) {
 	natstest.Slow(t)
 	const count = 60_000
 	web := httptest.NewTLSServer(nil) // it has a certificate
@@ -62,7 +62,7 @@ func TestGateLeavesRoom(t *testing.T) {
 
 // A connection on which there is nothing to say is kept, and given up when the server does
 // not answer any more.
-func TestIdleConnectionIsAsked(t *testing.T) {
+func TestIdleConnectionIsPinged(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		wire := s.Link()
 		lost := make(chan error, 1)

@@ -204,7 +204,7 @@ func TestBurst(t *testing.T) {
 }
 
 // The messages that nats.go dropped still count when a drain has ended the subscriptions.
-func TestDropsAreKept(t *testing.T) {
+func TestDropCountSurvivesDrain(t *testing.T) {
 	s := startServer(t)
 	b, plain := startNode(t, connect(t, s), "b", nil, nil), connect(t, s)
 	ctx := deadline(t)
@@ -282,9 +282,9 @@ func TestMessageIsSmall(t *testing.T) {
 	}
 }
 
-// TestEpochOfEach: when messages of two lives of a PID come mixed, in whatever form, each has the
+// TestMessagesKeepTheirSendersEpoch: when messages of two lives of a PID come mixed, in whatever form, each has the
 // epoch of its own.
-func TestEpochOfEach(t *testing.T) {
+func TestMessagesKeepTheirSendersEpoch(t *testing.T) {
 	const p = "fab.c1.test."
 	d := newTestDecoder(newTestTransport())
 	frame := wire.AppendItem(wire.AppendItem(nil, &wire.Item{Kind: wire.KindSend, ID: 3}), &wire.Item{Kind: wire.KindSend, ID: 4})

@@ -275,8 +275,8 @@ func TestAnswerTooLarge(t *testing.T) {
 	}
 }
 
-// TestLargeAnswerToWhoTakesNone: a node that takes no messages gets answers of any size.
-func TestLargeAnswerToWhoTakesNone(t *testing.T) {
+// TestLargeReplyToANodeWithoutInbox: a node that takes no messages gets answers of any size.
+func TestLargeReplyToANodeWithoutInbox(t *testing.T) {
 	s := startServer(t)
 	v := viewWith("b", "off")
 	b := startNode(t, connect(t, s), "b", v, nil)
@@ -317,9 +317,9 @@ func TestLargeAnswerToWhoTakesNone(t *testing.T) {
 	}
 }
 
-// TestForgedReturns: that a plain message had no receiver is believed of the server only, and not
+// TestForgedNoRespondersIsIgnored: that a plain message had no receiver is believed of the server only, and not
 // of a JetStream that was had to deliver such words.
-func TestForgedReturns(t *testing.T) {
+func TestForgedNoRespondersIsIgnored(t *testing.T) {
 	s := startServer(t)
 	a, _ := pair(t, s)
 	raw := connect(t, s)

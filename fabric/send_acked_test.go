@@ -119,8 +119,8 @@ func TestFullInboxIsReportedToAnySender(t *testing.T) {
 	}
 }
 
-// TestAckedByNone: a broadcast waits as long for several silent members as for one.
-func TestAckedByNone(t *testing.T) {
+// TestAckedBroadcastWaitsForSilentMembersTogether: a broadcast waits as long for several silent members as for one.
+func TestAckedBroadcastWaitsForSilentMembersTogether(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		v := viewWith("a", "b", "c")
 		a := startNode(t, s.Connect(), "a", v, nil)

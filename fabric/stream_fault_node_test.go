@@ -69,9 +69,9 @@ func writerAndReader(t *testing.T, s *natstest.Server) (a *fabric.Node, la *nats
 	return a, la, b
 }
 
-// TestStreamOnce: a stream that was read to its end, and closed, does not begin again
+// TestStreamIsNotReopenedAfterClose: a stream that was read to its end, and closed, does not begin again
 // because its writer has not heard of it.
-func TestStreamOnce(t *testing.T) {
+func TestStreamIsNotReopenedAfterClose(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la, b := writerAndReader(t, s)
 		ctx := within(t, 10*time.Minute)
@@ -96,9 +96,9 @@ func TestStreamOnce(t *testing.T) {
 	})
 }
 
-// TestStreamRefusedOnce: so does one that its reader closed before its end, and its
+// TestStreamIsNotReopenedAfterEarlyClose: so does one that its reader closed before its end, and its
 // writer learns that.
-func TestStreamRefusedOnce(t *testing.T) {
+func TestStreamIsNotReopenedAfterEarlyClose(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la, b := writerAndReader(t, s)
 		la.CutReplies()
@@ -113,9 +113,9 @@ func TestStreamRefusedOnce(t *testing.T) {
 	})
 }
 
-// TestStreamAbortHeard: that a stream was aborted is acknowledged although its reader
+// TestStreamAbortIsAcknowledgedAfterClose: that a stream was aborted is acknowledged although its reader
 // has closed it.
-func TestStreamAbortHeard(t *testing.T) {
+func TestStreamAbortIsAcknowledgedAfterClose(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la, b := writerAndReader(t, s)
 		out, in := openStreamPair(t, within(t, 10*time.Minute), a, b)
@@ -172,9 +172,9 @@ func TestStreamStalled(t *testing.T) {
 	})
 }
 
-// TestStreamQuiet: a stream outlives an outage that is brief, a writer that has nothing
+// TestStreamSurvivesIdleTimeAndShortOutages: a stream outlives an outage that is brief, a writer that has nothing
 // to write and a reader that does not read, however long.
-func TestStreamQuiet(t *testing.T) {
+func TestStreamSurvivesIdleTimeAndShortOutages(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la, b := writerAndReader(t, s)
 		out, in := openStreamPair(t, within(t, time.Hour), a, b)

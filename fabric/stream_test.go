@@ -138,8 +138,8 @@ func TestStreamEnds(t *testing.T) {
 	}
 }
 
-// TestStreamTaken: Close says whether the reader could use the stream, however short it is.
-func TestStreamTaken(t *testing.T) {
+// TestStreamCloseReportsRejection: Close says whether the reader could use the stream, however short it is.
+func TestStreamCloseReportsRejection(t *testing.T) {
 	s := startServer(t)
 	a, b := pair(t, s)
 	ctx := deadline(t)
@@ -291,8 +291,8 @@ func TestStreamReadBySize(t *testing.T) {
 	}
 }
 
-// TestStreamHeld: while a writer waits for its reader, which may take hours, it asks now and then.
-func TestStreamHeld(t *testing.T) {
+// TestStreamWriterProbesAWaitingReader: while a writer waits for its reader, which may take hours, it asks now and then.
+func TestStreamWriterProbesAWaitingReader(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := pairOn(t, s.Connect(), s.Connect())
 		out, in := openAndWrite(t, a, b, -1, "x")

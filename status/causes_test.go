@@ -173,7 +173,7 @@ func TestWatchOfAFullDisk(t *testing.T) {
 }
 
 // The only member is killed, and nobody is there to note that for a long time. The history knows when its lease ran out.
-func TestUnnotedEnd(t *testing.T) {
+func TestHistoryDatesAnUnobservedCrash(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c := newTestFabric(t, s, "a")
 		lead(t, c.members["a"], "billing")

@@ -98,10 +98,10 @@ func TestRollback(t *testing.T) {
 	})
 }
 
-// TestRollbackBehindTheBack restarts the server without writes that it had acknowledged, while a leader is
+// TestRollbackWhileTheLeaderIsDisconnected restarts the server without writes that it had acknowledged, while a leader is
 // disconnected. By the time the leader reconnects, the server's revisions are higher than the lost ones, so
 // nothing signals the rollback. The leader must check its records because it was disconnected.
-func TestRollbackBehindTheBack(t *testing.T) {
+func TestRollbackWhileTheLeaderIsDisconnected(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		link, holds := s.Link(), election.Config{Name: "x", HoldOnSuspend: true}

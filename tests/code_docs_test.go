@@ -265,9 +265,9 @@ func main() {
 }
 `
 
-// TestLeavingReadsTheStore runs the Go lines of docs/migrating-away.md, for a short value and for one that is stored in
+// TestMigratingAwayExampleReadsTheStore runs the Go lines of docs/migrating-away.md, for a short value and for one that is stored in
 // pages.
-func TestLeavingReadsTheStore(t *testing.T) {
+func TestMigratingAwayExampleReadsTheStore(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	all := blocks(read(t, "docs/migrating-away.md"))

@@ -323,7 +323,7 @@ func TestJobsOfAMonth(t *testing.T) {
 }
 
 // A script of five steps is killed in each, more often than a job has attempts. From the third on it is a new build.
-func TestScriptGoesOn(t *testing.T) {
+func TestScriptResumesAtItsCheckpoint(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	c := &cronHosts{t: t, url: natstest.Start(t).URL(), dir: t.TempDir()}

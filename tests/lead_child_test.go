@@ -129,7 +129,7 @@ func checkLeaderWrites(writes []leaderWrite, gap bool) (leaders, refused int, wr
 	return len(order), refused, wrong
 }
 
-func TestCheckActsFindsWhatIsPlanted(t *testing.T) {
+func TestCheckLeaderWritesRejectsBadHistories(t *testing.T) {
 	good := []leaderWrite{{1, 10, 100, 200, true}, {1, 20, 100, 200, true}, {5, 30, 101, 201, true}, {5, 40, 101, 201, true}}
 	if leaders, refused, wrong := checkLeaderWrites(good, false); leaders != 2 || refused != 0 || wrong != nil {
 		t.Errorf("a good run: %d leaders, %d refused, %v", leaders, refused, wrong)

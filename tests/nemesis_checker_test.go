@@ -90,7 +90,7 @@ func TestNemesisChecker(t *testing.T) {
 }
 
 // The log knows which messages of mode Reliable have not arrived.
-func TestNemesisMissing(t *testing.T) {
+func TestNemesisLogListsMissingMessages(t *testing.T) {
 	l := newNemesisLog()
 	run := "r" + reliableSuffix
 	now := []string{"a#1", "b#2"}

@@ -96,9 +96,9 @@ var denialCases = []denialCase{
 	{"root", msgPublishOp, "P.u.m1.root", []string{"P.u.m1.c1", "P.b.c1"}, "an admin speaks as another"},
 }
 
-// TestRefused checks in each layout that a process is denied what its role does not need, and is allowed
+// TestRolesAreDeniedWhatTheyDoNotNeed checks in each layout that a process is denied what its role does not need, and is allowed
 // the control subject.
-func TestRefused(t *testing.T) {
+func TestRolesAreDeniedWhatTheyDoNotNeed(t *testing.T) {
 	forEachLayout(t, func(t *testing.T, r *securedFabric) {
 		count := 0
 		for _, p := range denialCases {
@@ -126,8 +126,8 @@ func TestRefused(t *testing.T) {
 	})
 }
 
-// TestQueueGroupsAreNoWayIn: a queue subscription needs what a plain one does.
-func TestQueueGroupsAreNoWayIn(t *testing.T) {
+// TestQueueSubscriptionNeedsPermission: a queue subscription needs what a plain one does.
+func TestQueueSubscriptionNeedsPermission(t *testing.T) {
 	forEachLayout(t, func(t *testing.T, r *securedFabric) {
 		a := r.attacker("mallory")
 		if !a.maySubscribe(a.msg, "fab.t.production.q.work.* fab.t.production") {

@@ -56,9 +56,9 @@ func TestStreamPermissions(t *testing.T) {
 	}
 }
 
-// TestCopiesAreForeign: JetStream can be made to store a copy of a message as the record of an election. The copy says
-// that the election is free. Nobody believes it.
-func TestCopiesAreForeign(t *testing.T) {
+// TestCopiedRecordIsTreatedAsForeign: JetStream can be made to store a copy of a message as the record of an election. The copy says
+// that the election is free. No process may act on it.
+func TestCopiedRecordIsTreatedAsForeign(t *testing.T) {
 	t.Parallel()
 	const record = "$KV.fab_t_production.c.e.billing"
 	r, js := newSecuredFabricWithOrders(t)

@@ -19,7 +19,7 @@ var (
 	mixedMessages = natstest.Suite{Pkg: "./tests", Run: "TestMixedMessages"}
 	mixedOthers   = natstest.Suite{Pkg: "./tests", Run: "TestMixed(Many|Election|Group)"}
 	rollingUpdate = natstest.Suite{Pkg: "./tests", Run: "TestRollingUpdate"}
-	earlierStore  = natstest.Suite{Pkg: "./tests", Run: "TestStoreOfBefore$"}
+	earlierStore  = natstest.Suite{Pkg: "./tests", Run: "TestStoresOfEarlierReleases$"}
 )
 
 // upgradeMutant returns a variant that one of the suites must catch.

@@ -82,10 +82,10 @@ func (o *openedStore) join(pid fabric.PID) *fabric.Node {
 	return n
 }
 
-// TestStoreOfBefore opens the store of each release, as if a minute and as if ten years had passed. Terms,
+// TestStoresOfEarlierReleases opens the store of each release, as if a minute and as if ten years had passed. Terms,
 // tokens, fences and values are kept permanently. The rest expires: dead letters after 30 days, durable
 // messages after Mailbox.Age, and the records of members that left or failed after 7 days.
-func TestStoreOfBefore(t *testing.T) {
+func TestStoresOfEarlierReleases(t *testing.T) {
 	eachStore(t, func(t *testing.T, file string) {
 		t.Run("a minute after", func(t *testing.T) { openStore(t, file, time.Minute, true) })
 		t.Run("ten years after", func(t *testing.T) { openStore(t, file, 10*365*24*time.Hour, false) })
@@ -107,9 +107,9 @@ func openStore(t *testing.T, file string, after time.Duration, mail bool) {
 	})
 }
 
-// TestStoreOfBeforeServed serves each store with this build's command, and runs doctor on it. The store has
+// TestStoresOfEarlierReleasesServed serves each store with this build's command, and runs doctor on it. The store has
 // its real age, so what doctor reports about durable messages and members depends on the date.
-func TestStoreOfBeforeServed(t *testing.T) {
+func TestStoresOfEarlierReleasesServed(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	eachStore(t, serveStore)

@@ -66,8 +66,8 @@ func TestWatchersCreateNothing(t *testing.T) {
 	}
 }
 
-// TestWatchedGroupBegins checks that balance --watch shows a group that did not exist when the command began.
-func TestWatchedGroupBegins(t *testing.T) {
+// TestWatchShowsAGroupCreatedLater checks that balance --watch shows a group that did not exist when the command began.
+func TestWatchShowsAGroupCreatedLater(t *testing.T) {
 	t.Parallel()
 	url := natstest.Start(t).URL()
 	out, stop := follow(t, "balance", "--watch", "-k", "shop", "-p", "crawl", "-o", "ndjson", "-s", url)

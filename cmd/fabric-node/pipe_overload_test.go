@@ -17,7 +17,7 @@ import (
 
 // A program that handles one request after the other gets the next one when it has answered, and none whose sender has
 // given up meanwhile.
-func TestPipeAtOnce(t *testing.T) {
+func TestPipeLimitsRequestsInFlight(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	for _, service := range []string{"", "greet"} {
@@ -78,7 +78,7 @@ func TestPipeAtOnce(t *testing.T) {
 }
 
 // The program ends while it has a durable message. That is no failure of the message.
-func TestPipeAtOnceGivesBack(t *testing.T) {
+func TestPipeExitReturnsDurableMessage(t *testing.T) {
 	t.Parallel()
 	url := natstest.Start(t).URL()
 	a := startPipe(t, url, "-i", "a")

@@ -44,7 +44,7 @@ func provider(s sdktrace.Sampler) (Trace, *tracetest.SpanRecorder) {
 
 // A trace goes on in another process and from there to a third; each with a provider
 // of its own.
-func TestTraceGoesOn(t *testing.T) {
+func TestTraceContinuesAtTheReceiver(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b, c := join(t, s, "a"), join(t, s, "b"), join(t, s, "c")
 		ta, ra := provider(sdktrace.AlwaysSample())

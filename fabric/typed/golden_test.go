@@ -15,10 +15,10 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// TestLevelNames holds what values of this module's types are called on the wire. The name has
+// TestGoldenTypeNames checks that releases agree on what values of this module's types are called on the wire. The name has
 // the package's path in it, so a type that moves, and leaves an alias behind, would be refused
 // by older releases.
-func TestLevelNames(t *testing.T) {
+func TestGoldenTypeNames(t *testing.T) {
 	g := natstest.OpenGolden(t, "level1/typed.txt")
 	for _, typ := range []reflect.Type{
 		reflect.TypeFor[balance.Change](),

@@ -191,8 +191,8 @@ func TestPublishAndAnycast(t *testing.T) {
 	})
 }
 
-// refusals are messages that cannot be handled, and what their senders are told.
-func TestRefused(t *testing.T) {
+// A Mux refuses a message that it cannot handle, and tells the sender why.
+func TestMuxRefusesMessagesThatItCannotHandle(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, "a"), join(t, s, "b")
 		var refused []error

@@ -112,7 +112,7 @@ func first(t *Table) *Call {
 	return c
 }
 
-// TestManyEnd: calls that end shortly after each other are ended together, and at most expireEvery late.
+// TestManyEnd: calls that end shortly after each other are ended together, and at most minExpireInterval late.
 func TestManyEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n, limit = 1000, time.Second

@@ -54,7 +54,7 @@ func TestDialEndsWithItsContext(t *testing.T) {
 }
 
 // When Dial returns, the dialer knows of the connection, which may break at once. nats.go would tell it later.
-func TestDialTellsItsDialer(t *testing.T) {
+func TestDialerKnowsTheConnectionWhenDialReturns(t *testing.T) {
 	s := natstest.Start(t)
 	cfg := config()
 	cfg.URL = s.URL()

@@ -8,9 +8,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// TestPastLinks: a link that is over is remembered for wire.LinkIdle after it was last asked
+// TestClosedLinksExpire: a link that is over is remembered for wire.LinkIdle after it was last asked
 // for, at least, and is forgotten then; not while nobody can be heard.
-func TestPastLinks(t *testing.T) {
+func TestClosedLinksExpire(t *testing.T) {
 	var p closedLinks
 	now := time.Now()
 	pass := func(d time.Duration, connected bool) {

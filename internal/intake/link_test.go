@@ -11,8 +11,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// TestBarePart: a part by itself is one in a frame, checked like that.
-func TestBarePart(t *testing.T) {
+// TestPartWithoutAFrameIsChecked: a part by itself is one in a frame, checked like that.
+func TestPartWithoutAFrameIsChecked(t *testing.T) {
 	l := partLink(1000)
 	data := []byte("abcdef")
 	sum := func(n int) uint64 { return 1 + uint64(crc32.Checksum(data[:n], wire.Castagnoli)) }
@@ -97,9 +97,9 @@ func TestWhenAcknowledgementsAreSent(t *testing.T) {
 	}
 }
 
-// TestAgainIsSaidOnce checks that the next acknowledgement after a resume has the flag Resumed, however
+// TestResumedFlagIsSentOnce checks that the next acknowledgement after a resume has the flag Resumed, however
 // many updates precede it, and that later ones do not. The flag is not set if the link has paused again.
-func TestAgainIsSaidOnce(t *testing.T) {
+func TestResumedFlagIsSentOnce(t *testing.T) {
 	l := partLink(1000)
 	said := func() (again, hold bool) {
 		k, data := l.encodeAck()

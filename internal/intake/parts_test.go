@@ -45,8 +45,8 @@ func partLink(memory int64) *Link {
 	return l
 }
 
-// TestUncleared: the memory for a message in parts is all of the message's, and no more.
-func TestUncleared(t *testing.T) {
+// TestPartsBufferHasExactlyTheMessage: the memory for a message in parts is all of the message's, and no more.
+func TestPartsBufferHasExactlyTheMessage(t *testing.T) {
 	for _, n := range []int{0, 1, 7, 1000, 1 << 20} {
 		b := allocUncleared(n)
 		if len(b) != 0 || cap(b) != n {

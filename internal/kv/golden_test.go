@@ -24,8 +24,8 @@ func TestAmendedOpenRecord(t *testing.T) {
 	}
 }
 
-// TestLevelBucket holds the settings of the bucket and the record that opens it.
-func TestLevelBucket(t *testing.T) {
+// TestGoldenBucketSettings checks that releases agree on the settings of the bucket and the record that opens it.
+func TestGoldenBucketSettings(t *testing.T) {
 	g := natstest.OpenGolden(t, "level1/bucket.txt")
 	created := time.Date(2026, 12, 21, 10, 30, 0, 123456789, time.UTC)
 	b := New(nil, Config{Name: Name("c1", "test"), Feed: "fab.c1.test.kv", Logger: slog.New(slog.DiscardHandler)})

@@ -65,8 +65,8 @@ func TestSweepBesideSettle(t *testing.T) {
 	})
 }
 
-// TestPagesAgeInSleep: while a machine sleeps, others remove pages, and only the wall clock of that machine goes on.
-func TestPagesAgeInSleep(t *testing.T) {
+// TestPagesAgeWhileTheMachineIsSuspended: while a machine sleeps, others remove pages, and only the wall clock of that machine goes on.
+func TestPagesAgeWhileTheMachineIsSuspended(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		w := Write{Key: "d.x", Value: longValue("x", 10_000)}
 		if s := openWithPages(t, s, "a").splitIntoPages(t.Context(), w); s.startedAt != s.startedAt.Round(0) {

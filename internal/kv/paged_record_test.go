@@ -126,8 +126,8 @@ func TestPages(t *testing.T) {
 	})
 }
 
-// TestLevelPages holds how a record in pages is stored.
-func TestLevelPages(t *testing.T) {
+// TestGoldenPages checks that releases agree on how a record in pages is stored.
+func TestGoldenPages(t *testing.T) {
 	g := natstest.OpenGolden(t, "level2/pages.txt")
 	b := New(nil, Config{Name: Name("c1", "test"), PID: "a.example.com", Logger: slog.New(slog.DiscardHandler)})
 	s := &pageSet{writer: "a=example=com", id: "iD", count: 2, sum: 0xabcdef, key: "d.g1.k", guard: "o.g1.3", guardRev: 7, parts: [][]byte{[]byte("he")}}
@@ -251,9 +251,9 @@ func TestSweep(t *testing.T) {
 	}
 }
 
-// TestSweepBehind: a server that was just deposed shows the time before a record was stored. The pages of the
+// TestSweepKeepsPagesAfterAStaleRead: a server that was just deposed shows the time before a record was stored. The pages of the
 // record stay.
-func TestSweepBehind(t *testing.T) {
+func TestSweepKeepsPagesAfterAStaleRead(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")
 		rev := mustPut(t, a, Write{Key: "o.x", Value: []byte("first")})
@@ -277,8 +277,8 @@ func TestSweepBehind(t *testing.T) {
 	})
 }
 
-// TestPagesOfTwo: two writers have the same guard. One of them succeeds, and the other leaves nothing.
-func TestPagesOfTwo(t *testing.T) {
+// TestPagesOfARefusedWriterAreRemoved: two writers have the same guard. One of them succeeds, and the other leaves nothing.
+func TestPagesOfARefusedWriterAreRemoved(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")
 		w := Write{Key: "v.x", Value: longValue("b", 10_000)}

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// A UnknownFields holds the fields of a record that this build does not know, because a later release added them. A
+// UnknownFields holds the fields of a record that this build does not know, because a later release added them. A
 // process that rewrites a shared record must preserve them.
 type UnknownFields []byte
 

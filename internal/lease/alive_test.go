@@ -47,7 +47,7 @@ func TestOlderProcessBlocksLevel(t *testing.T) {
 }
 
 // A process that was killed is named for its lease at most, although nobody is there to end its incarnation.
-func TestDeadIsNamedForItsLease(t *testing.T) {
+func TestCrashedProcessBlocksLevelForOneLease(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), start(t, s, "b")
 		key := bucketkey.Election("x")

@@ -10,7 +10,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// TestGoldenFailures holds the three records that can have a failure.
+// TestGoldenFailures checks that releases agree on the three records that can have a failure.
 func TestGoldenFailures(t *testing.T) {
 	g := natstest.OpenGolden(t, "level5/failure.txt")
 	since := time.Date(2026, 12, 27, 10, 30, 0, 0, time.UTC)

@@ -168,9 +168,9 @@ func (g *Grant) write(ctx context.Context, key string, data []byte) error {
 	}
 }
 
-// retryError returns the error of a call whose backoff ended with waitErr after an attempt had failed with
-// err. If err is an unknown outcome, only its text is kept, because it belongs to an internal write and not
-// to the caller's.
+// retryError returns the error of a call that gives up between two attempts. waitErr is why the backoff was
+// interrupted, and err is why the last attempt failed. The result does not wrap [kv.ErrUnknown]: that would
+// tell the caller that its own write may have been stored, but it concerns an internal write.
 func retryError(waitErr, err error) error {
 	if errors.Is(err, kv.ErrUnknown) {
 		return fmt.Errorf("%w: %v", waitErr, err)

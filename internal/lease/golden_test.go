@@ -10,8 +10,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// TestLevelRecords holds the keys and records of sessions and claims.
-func TestLevelRecords(t *testing.T) {
+// TestGoldenSessionsAndClaims checks that releases agree on the keys and records of sessions and claims.
+func TestGoldenSessionsAndClaims(t *testing.T) {
 	g := natstest.OpenGolden(t, "level1/lease.txt")
 	since := time.Date(2026, 12, 21, 10, 30, 0, 123456789, time.UTC)
 	const inc, token, nonce = 1 << 50, 1<<50 + 7, "nOnCe0123456789abcdefg"

@@ -78,7 +78,7 @@ func awaitExit(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	// The kernel does not reuse the PID while the process behind the pidfd exists, so startOf reads the
+	// The kernel does not reuse the PID while the process behind the pidfd exists, so this is the
 	// start time of that process.
 	start, err := processStartTime(other[3])
 	if err != nil {

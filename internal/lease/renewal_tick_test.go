@@ -12,9 +12,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// TestRenewalsFallTogether: processes that began at any time renew on the beats that they
+// TestRenewalsShareTicks: processes that began at any time renew on the beats that they
 // share, no less often than they must, and not all on the same ones.
-func TestRenewalsFallTogether(t *testing.T) {
+func TestRenewalsShareTicks(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const every = ttl * 3 / 8
 		_, nc := connect(t, s)

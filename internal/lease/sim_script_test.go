@@ -138,7 +138,7 @@ func TestReleaseRefusedByADeposedServer(t *testing.T) {
 
 // A late renewal arrives between the challenger's last read and its mark. The server refuses the mark, so the holder keeps
 // its claim.
-func TestRenewalJustBeforeTheMark(t *testing.T) {
+func TestLateRenewalDefeatsTheChallenger(t *testing.T) {
 	scripted(t, func(t *testing.T, w *simWorld) {
 		s, a, b := w.s, w.join(t, "a", simLongest), w.join(t, "b", simLongest)
 		natstest.Must(a.Claim("c.e.x").AcquireBy(t.Context(), lease.Policy{Lasting: true}))(t)

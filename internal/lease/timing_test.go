@@ -88,7 +88,7 @@ func TestSilence(t *testing.T) {
 	}
 }
 
-func TestClockTakesWhatSaysMost(t *testing.T) {
+func TestClockCountsSuspendedTime(t *testing.T) {
 	natstest.FakeTime(t, func(t *testing.T) {
 		var asleep time.Duration
 		c := Clock(func() time.Duration { return asleep })

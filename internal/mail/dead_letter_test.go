@@ -13,8 +13,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// TestLevelDeadLetter holds what a dead letter has in its header beside the user's keys.
-func TestLevelDeadLetter(t *testing.T) {
+// TestGoldenDeadLetter checks that releases agree on what a dead letter has in its header beside the user's keys.
+func TestGoldenDeadLetter(t *testing.T) {
 	g := natstest.OpenGolden(t, "level1/deadletter.txt")
 	data, err := json.Marshal(nats.Header{
 		headerReason: {"no"}, headerAttempts: {"3"}, headerDeadID: {"a.dn0NcE5T.E-sEcReT0123"},
@@ -34,7 +34,7 @@ func TestLevelDeadLetter(t *testing.T) {
 	}
 }
 
-func TestLevelEscapedHeader(t *testing.T) {
+func TestGoldenEscapedHeader(t *testing.T) {
 	g := natstest.OpenGolden(t, "level4/mail.txt")
 	sent := nats.Header{"app/tenant": {"a&b", "c"}, "K": {"v"}}
 	header := maps.Clone(sent)

@@ -10,8 +10,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// TestLevelStreams holds the settings of the mail streams and of a mailbox.
-func TestLevelStreams(t *testing.T) {
+// TestGoldenStreamSettings checks that releases agree on the settings of the mail streams and of a mailbox.
+func TestGoldenStreamSettings(t *testing.T) {
 	g := natstest.OpenGolden(t, "level1/mail.txt")
 	o := &Store{cfg: Config{
 		Name: "fab_c1_test", Mail: "fab.c1.test.d.*.*", Dead: "fab.c1.test.dead.*.*", Quota: 1000, Bytes: 1 << 30, Age: 24 * time.Hour,

@@ -36,7 +36,7 @@ func TestSeen(t *testing.T) {
 }
 
 // A duplicate of a recent ID is detected, even just before and just after a generation becomes full.
-func TestSeenWhereItIsFull(t *testing.T) {
+func TestSeenAcrossAFullGeneration(t *testing.T) {
 	for _, total := range []int{1, idsPerGeneration - 1, idsPerGeneration, idsPerGeneration + 1, 2*idsPerGeneration - 1, 2 * idsPerGeneration, 2*idsPerGeneration + 1} {
 		for _, age := range []int{1, idsPerGeneration / 2, idsPerGeneration} { // the age of the duplicated ID
 			if age > total {

@@ -75,7 +75,7 @@ func TestQueue(t *testing.T) {
 }
 
 // When the callers of a record are all back, whoever has stored it stores their next batch, and nobody else does.
-func TestQueueHandsOn(t *testing.T) {
+func TestQueueHasOneWriterForTheNextBatch(t *testing.T) {
 	q := new(Sender).batcherFor("b")
 	q.messages, q.records = 4, 2 // two records with two callers each are in flight
 	b, _ := q.add(&Message{}, time.Time{}, new(sync.Pool))
@@ -89,7 +89,7 @@ func TestQueueHandsOn(t *testing.T) {
 }
 
 // The queues to many processes take no more and more memory.
-func TestQueuesAreFew(t *testing.T) {
+func TestQueuesUseBoundedMemory(t *testing.T) {
 	var s Sender
 	for i := range 10 * maxBatchers {
 		s.batcherFor(fmt.Sprint(i))
@@ -202,8 +202,8 @@ func FuzzOpenBatch(f *testing.F) {
 	})
 }
 
-// TestLevelFrame holds a record with several messages, and its id.
-func TestLevelFrame(t *testing.T) {
+// TestGoldenFrame holds a record with several messages, and its id.
+func TestGoldenFrame(t *testing.T) {
 	g := natstest.OpenGolden(t, "level2/mail.txt")
 	q := new(Sender).batcherFor("b")
 	q.add(&Message{ID: 7, Type: "T", Data: []byte("seven")}, time.Time{}, new(sync.Pool))

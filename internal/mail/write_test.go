@@ -51,7 +51,7 @@ func TestMailIDs(t *testing.T) {
 
 // What is sent may be changed as soon as Send returned, also if the caller gave up: each
 // message is what it was, and is stored once.
-func TestMessagesStayApart(t *testing.T) {
+func TestBufferMayBeReusedAfterSend(t *testing.T) {
 	s := natstest.Start(t)
 	p := startSender(t, s, "a")
 	natstest.Check(t, p.send(deadline(t), "x", nil, nil)) // makes the stream
@@ -114,8 +114,8 @@ func TestMessagesStayApart(t *testing.T) {
 	}
 }
 
-// TestTraceGoesOn: a trace goes on behind a server that traced the message itself, and renamed the header.
-func TestTraceGoesOn(t *testing.T) {
+// TestTraceSurvivesARenamedHeader: a trace goes on behind a server that traced the message itself, and renamed the header.
+func TestTraceSurvivesARenamedHeader(t *testing.T) {
 	h := userHeader(nats.Header{renamedTraceHeader: {"00-1-2-01"}, "Nats-Msg-Id": {"x"}})
 	if len(h) != 1 || len(h["traceparent"]) != 1 || h["traceparent"][0] != "00-1-2-01" {
 		t.Errorf("the program gets %v", h)

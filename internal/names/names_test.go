@@ -50,7 +50,7 @@ func TestCheckSpaceAndPID(t *testing.T) {
 	}
 }
 
-func TestWritten(t *testing.T) {
+func TestEscapingRoundTrips(t *testing.T) {
 	for _, tt := range []struct{ cluster, env, want string }{
 		{"shop", "production", "shop_production"}, {"a_b", "c", "a__b_c"}, {"a", "b_c", "a_b__c"}, {"a_", "b_", "a___b__"},
 	} {

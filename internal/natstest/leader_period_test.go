@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestCheckLeaderPeriodsFindsWhatIsPlanted(t *testing.T) {
+func TestCheckLeaderPeriodsRejectsBadHistories(t *testing.T) {
 	at := func(s int) time.Time { return time.Unix(int64(s), 0) }
 	good := []LeaderPeriod{
 		{"a", 0, 1, 10, at(0), at(5)}, {"b", 0, 2, 20, at(5), at(9)}, {"a", 0, 3, 30, at(12), at(12)}, {"c", 0, 5, 31, at(20), at(30)},

@@ -38,7 +38,7 @@ func (pub *Publisher) Post(d *Dest, o *Outgoing) error {
 	return err
 }
 
-// enqueue queues o for Run. If framed is true, o may share a frame. The caller holds b.mu.
+// enqueue queues o for Run. If framed is true, o may share a frame. The caller holds pub.mu.
 func (pub *Publisher) enqueue(d *Dest, o *Outgoing, framed bool) {
 	if p := d.openPacket; p != nil && framed && p.compatible(o) && pub.queue.canGrow(p, len(o.Data)) && pub.registerInFrame(p, o) {
 		p.add(o.item(), d.typicalSize)

@@ -42,7 +42,7 @@ func TestQueue(t *testing.T) {
 	}
 }
 
-// Two messages belong to one burst if both come within queueWithin.
+// Two messages belong to one burst if both come within burstGap.
 func TestQueueDetectsBursts(t *testing.T) {
 	q := backlog{lastActive: -time.Hour}
 	for i, after := range []time.Duration{0, burstGap, burstGap + 1, 1} { // since the message before

@@ -12,7 +12,7 @@ import (
 )
 
 // A suspicion test is a script of what a coordinator sees of the member "a", which is one of many.
-func TestDoubts(t *testing.T) {
+func TestDetector(t *testing.T) {
 	id := incarnation{"a", 7}
 	type step struct {
 		at   time.Duration
@@ -100,12 +100,12 @@ type simProcess struct {
 	renewalsWhileFailed int       // renewals while it was held to have failed
 }
 
-// TestDoubtsSimulated checks some rules, whatever happens to the processes, and in whatever order the
+// TestDetectorSimulation checks some rules, whatever happens to the processes, and in whatever order the
 // coordinator sees it. A process that is there all the time is never suspected. No process fails before it
 // was asked for twice, with the pause that its sign demands. Never do more processes fail within the
 // brake's time than the brake allows. A process that was wrongly failed is back after two renewals at the
 // latest. A dead one never comes back, although its last renewal may arrive late.
-func TestDoubtsSimulated(t *testing.T) {
+func TestDetectorSimulation(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	fails := 0
@@ -267,7 +267,7 @@ func simulateFailureDetector(t *testing.T, r *rand.Rand) (failed int) {
 }
 
 // A process that dies while nothing else happens fails within the time of the ladder.
-func TestDoubtsFindTheDead(t *testing.T) {
+func TestDetectorFindsACrashInTime(t *testing.T) {
 	for s := Closed; s < numSigns; s++ {
 		d, now := newFailureDetector(), time.Unix(1000, 0)
 		id := incarnation{"a", 1}

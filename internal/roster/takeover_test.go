@@ -99,7 +99,7 @@ func TestCoordinatorThatPlacesNewcomersStays(t *testing.T) {
 }
 
 // One question that finds nobody is no evidence: the coordinator may be connecting again.
-func TestOneQuestionIsNoEvidence(t *testing.T) {
+func TestOneFailedProbeIsNoEvidence(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		h := &signalBus{handlers: map[int]func(string, []byte){}}
 		a := startNode(t, s, h, "a", true)

@@ -40,9 +40,9 @@ var namingSchemes = map[string]func(i int) (pid, host string){
 	},
 }
 
-// TestRoom: how many members a record has room for, and how many it holds before it is larger than 4 KiB,
+// TestMembersPerRecord: how many members a record has room for, and how many it holds before it is larger than 4 KiB,
 // which docs/internals/decisions/views.md states.
-func TestRoom(t *testing.T) {
+func TestMembersPerRecord(t *testing.T) {
 	for name, f := range namingSchemes {
 		v := largeView(10_000, f)
 		if got, _ := truncateToFit(v.Members); len(got) != len(v.Members) || v.Full() {
@@ -57,9 +57,9 @@ func TestRoom(t *testing.T) {
 	}
 }
 
-// TestFitting: if there are too many members, the oldest fit into a record, in the form in which it is
+// TestOldestMembersFitIntoTheRecord: if there are too many members, the oldest fit into a record, in the form in which it is
 // written.
-func TestFitting(t *testing.T) {
+func TestOldestMembersFitIntoTheRecord(t *testing.T) {
 	v := largeView(2000, func(i int) (pid, host string) { return fmt.Sprint(i), "h" })
 	r := rand.New(rand.NewPCG(5, 6))
 	for i, m := range v.Members {

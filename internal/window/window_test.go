@@ -190,8 +190,8 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
-// TestNothingTwice: on a path that loses nothing, nothing is sent twice.
-func TestNothingTwice(t *testing.T) {
+// TestNoRetransmissionWithoutLoss: on a path that loses nothing, nothing is sent twice.
+func TestNoRetransmissionWithoutLoss(t *testing.T) {
 	for seed := range uint64(100) {
 		w := newLinkSim(t, seed)
 		for range 5000 {

@@ -11,9 +11,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/window"
 )
 
-// TestLevelWire holds the rows of the table in docs/internals/wire-format.md as releases of level 1 write
+// TestGoldenWire checks that releases agree on the rows of the table in docs/internals/wire-format.md as releases of level 1 write
 // them, each as the subject and the reply subject: process a sends to b, or answers it.
-func TestLevelWire(t *testing.T) {
+func TestGoldenWire(t *testing.T) {
 	const nonce, secret, link = "n0NcE5", "sEcReT0123", "lInK456789"
 	g := natstest.OpenGolden(t, "level1/wire.txt")
 	a, b := NewSubjects("c1", "test", "a"), NewSubjects("c1", "test", "b")
@@ -89,8 +89,8 @@ func TestLevelWire(t *testing.T) {
 
 var linkState = window.State{Acked: 300, Grant: window.Grant{Seq: 4396, Bytes: 4 << 20}, MaxOutOfOrder: 301, Probe: 2, Paused: true, Resumed: true}
 
-// TestLevelPayloads holds what stands in payloads that are not a user's.
-func TestLevelPayloads(t *testing.T) {
+// TestGoldenPayloads checks that releases agree on what stands in payloads that are not a user's.
+func TestGoldenPayloads(t *testing.T) {
 	const secret = "sEcReT0123"
 	g := natstest.OpenGolden(t, "level1/frame.txt")
 	for _, row := range []struct {
@@ -132,9 +132,9 @@ func TestLevelPayloads(t *testing.T) {
 	}
 }
 
-// TestLevelSubjects holds the other subjects: those that a publishes to, as b reads them, and
+// TestGoldenSubjects checks that releases agree on the other subjects: those that a publishes to, as b reads them, and
 // those that a or a stream subscribes to.
-func TestLevelSubjects(t *testing.T) {
+func TestGoldenSubjects(t *testing.T) {
 	g := natstest.OpenGolden(t, "level1/subject.txt")
 	a, b := NewSubjects("c1", "test", "a"), NewSubjects("c1", "test", "b")
 	for _, row := range []struct {
@@ -178,9 +178,9 @@ func TestLevelSubjects(t *testing.T) {
 	}
 }
 
-// TestLevel2Wire holds what level 2 adds: for how many milliseconds a sender waits, and that a
+// TestGoldenWireOfLevel2 checks that releases agree on what level 2 adds: for how many milliseconds a sender waits, and that a
 // message was not understood.
-func TestLevel2Wire(t *testing.T) {
+func TestGoldenWireOfLevel2(t *testing.T) {
 	const nonce, secret = "n0NcE5", "sEcReT0123"
 	g := natstest.OpenGolden(t, "level2/wire.txt")
 	a, b := NewSubjects("c1", "test", "a"), NewSubjects("c1", "test", "b")

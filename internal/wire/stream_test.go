@@ -21,7 +21,7 @@ func TestStreamProbeType(t *testing.T) {
 	}
 }
 
-func TestLevel4StreamTags(t *testing.T) {
+func TestGoldenStreamTags(t *testing.T) {
 	g := natstest.OpenGolden(t, "level4/wire.txt")
 	for name, tag := range map[string]Tag{
 		"stream-probe":         {Kind: KindProbe, Type: StreamProbeType(100), Seq: 1},

@@ -32,7 +32,7 @@ type Stage struct {
 	Length time.Duration // of a round, at least
 
 	readers  sync.WaitGroup
-	cleanups []func(context.Context) // see atEnd
+	cleanups []func(context.Context) // see onClose
 }
 
 // onClose registers a function for Close to call.

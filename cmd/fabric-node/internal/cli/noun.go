@@ -78,7 +78,7 @@ func OldForm(cmd *cobra.Command, use, replacement string) *cobra.Command {
 func Replacement(cmd *cobra.Command) string { return cmd.Annotations[replacedByKey] }
 
 // UnknownName returns the error for a name that is not among the known names of a noun, such as "job". It has exit
-// code 4, suggests the nearest name, and advises the noun's verb list.
+// code 4, suggests the nearest name, and advises the command that lists them, such as "job list".
 func (a *App) UnknownName(noun, name string, known []string) error {
 	err := fmt.Errorf("there is no %s %q in %s/%s", describeNoun(noun), name, a.Opts.Cluster, a.Opts.Env)
 	if near := Nearest(name, known); near != "" && near != name {
