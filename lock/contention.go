@@ -15,20 +15,22 @@ const (
 	delayEvery      = 4
 	// maxConflictDelay limits the backoff of a worker that is being starved.
 	maxConflictDelay = 200 * time.Millisecond
-	// A crowd is arriving if the queue grows by crowdGrowth entries during a worker's conflicts.
+	// A crowd is arriving if the queue grows by crowdGrowth entries while a worker retries or backs off.
 	crowdGrowth = 4
 	// In a crowd, the first backoff is up to crowdAttempts times the duration of an attempt, so that there is time for
-	// that many other processes. It doubles with each conflict, up to maxCrowdDelay.
+	// that many other processes. It doubles with each conflict up to a second, or up to maxCrowdDelay if attempts are slow.
 	crowdAttempts = 16
 	maxCrowdDelay = 4 * time.Second
+	// Without a crowd, a worker whose record has pages backs off for up to pagedAttempts times the duration of an attempt.
+	pagedAttempts = 4
 )
 
 // contention describes a worker's refused writes since its last successful step.
 type contention struct {
-	conflicts    int
-	firstEntries int             // the length of the record when it was read after the first conflict
-	crowdDelays  int             // how often the worker has backed off for a crowd
-	rivals       map[string]bool // the PIDs that the record has named meanwhile
+	conflicts   int
+	entries     int             // the length of the record after the first conflict, or at the last backoff for a crowd
+	crowdDelays int             // how often the worker has backed off for a crowd
+	rivals      map[string]bool // the PIDs that the record has named meanwhile
 }
 
 // onConflict waits as long as is due after a refused write. took is the duration of that attempt.
@@ -36,18 +38,21 @@ func (w *worker) onConflict(ctx context.Context, took time.Duration) {
 	c := &w.contention
 	c.conflicts++
 	if c.conflicts <= 2 { // the first attempt used a cached record, or none
-		c.firstEntries = len(w.record.Entries)
+		c.entries = len(w.record.Entries)
 	}
-	crowded := len(w.record.Entries) >= c.firstEntries+crowdGrowth
-	if (crowded || w.stored.Paged() && c.conflicts > 1) && !w.isHolder() {
+	switch {
+	case w.isHolder():
+	case len(w.record.Entries) >= c.entries+crowdGrowth:
+		c.entries = len(w.record.Entries)
 		w.backOffForCrowd(ctx, took)
+		return
+	case w.stored.Paged() && c.conflicts > 1:
+		_ = pause.For(ctx, rand.N(pagedAttempts*max(took, time.Millisecond)))
 	}
-	if !crowded {
-		w.avoidStarvation(ctx, took)
-	}
+	w.avoidStarvation(ctx, took)
 }
 
-// isHolder reports whether the record gives this node a slot. A holder does not back off for a crowd, because the whole
+// isHolder reports whether the record gives this node a slot. A holder does not back off, because the whole
 // queue waits for its release.
 func (w *worker) isHolder() bool {
 	for _, e := range w.record.Holders() {
@@ -62,7 +67,8 @@ func (w *worker) isHolder() bool {
 // record has pages, each of the others writes and deletes them all. The request keeps its place in the queue meanwhile.
 func (w *worker) backOffForCrowd(ctx context.Context, took time.Duration) {
 	c := &w.contention
-	limit := pause.Exponential(crowdAttempts*max(took, time.Millisecond), min(maxCrowdDelay, w.session.Lease()), c.crowdDelays)
+	first := crowdAttempts * max(took, time.Millisecond)
+	limit := pause.Exponential(first, min(max(2*first, time.Second), maxCrowdDelay, w.session.Lease()), c.crowdDelays)
 	c.crowdDelays++
 	select {
 	case <-time.After(rand.N(limit)):

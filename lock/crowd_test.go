@@ -104,3 +104,41 @@ func TestLongQueueLeavesNoPages(t *testing.T) {
 		})
 	}
 }
+
+// The processes arrive together, and request the lock again after each turn. So the record never stops changing for those
+// that have backed off.
+func TestCrowdJoinsABusyLock(t *testing.T) {
+	natstest.Slow(t)
+	for name, pidOf := range map[string]func(int) string{"one record": func(i int) string { return fmt.Sprint("m", i) }, "pages": podPID} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			const crowd, maxFirstWait = 60, 10 * time.Second
+			var nodes []process
+			for i := range crowd {
+				link := s.Link()
+				link.Delay(time.Duration(4+i%3) * time.Millisecond)
+				nodes = append(nodes, joinOver(t, link, pidOf(i), mutex, guest))
+			}
+			ctx, stop := context.WithTimeout(t.Context(), maxFirstWait)
+			defer stop()
+			began := time.Now()
+			var served atomic.Int64
+			var wg sync.WaitGroup
+			for _, p := range nodes {
+				firstTurn := sync.OnceFunc(func() {
+					if served.Add(1) == crowd {
+						stop()
+					}
+				})
+				wg.Go(func() {
+					for p.Do(ctx, "x", func(context.Context, *lock.Lock) error { firstTurn(); return nil }) == nil {
+					}
+				})
+			}
+			wg.Wait()
+			t.Logf("%d were served within %v", served.Load(), time.Since(began))
+			if served.Load() < crowd {
+				t.Errorf("only %d of %d processes have had a turn", served.Load(), crowd)
+			}
+		})
+	}
+}
