@@ -90,8 +90,8 @@ func (r *testRun) rest() (text string) {
 	return text
 }
 
-// resultTimeout is short enough for the mutants of Run, which make it wait for long.
-const resultTimeout = 20 * time.Second
+// resultTimeout is shorter than the time that a mutant gets, so that a failing test can still kill its processes.
+const resultTimeout = 9 * time.Second
 
 func (r *testRun) result() Result {
 	r.t.Helper()
@@ -195,7 +195,7 @@ func TestTimeToFinish(t *testing.T) {
 		slow     = `trap "sleep 0.5; echo finished; exit 7" TERM; ` + loop
 		stubborn = `trap "" TERM; ` + loop
 		upload   = `(sleep 0.8; echo finished) & echo $$`
-		daemon   = `sleep 1000 & echo $$`
+		daemon   = `sleep 100 & echo $$`
 	)
 	none := func(*testRun, string) {}
 	handOver := func(r *testRun, _ string) { r.handOver() }
@@ -221,7 +221,7 @@ func TestTimeToFinish(t *testing.T) {
 		{"leftovers take too long", daemon, Spec{Grace: Grace{short, long}}, none, Result{LeftoversStopped: true}, "raise --grace"},
 		{"leftovers ignore SIGTERM", `trap "" TERM; ` + daemon, Spec{Grace: Grace{short, short}}, none, Result{LeftoversStopped: true}, "killed the command"},
 		{"leftovers of a failure", daemon + "; exit 3", Spec{Grace: Grace{long, long}}, none, Result{Code: 3, LeftoversStopped: true}, "the command has failed"},
-		{"leftovers with unread input", `exec 3<&0; sleep 1000 <&3 & echo $$`, Spec{Grace: Grace{short, long}, Stdin: strings.NewReader(strings.Repeat("x", 1<<20))}, none,
+		{"leftovers with unread input", `exec 3<&0; sleep 100 <&3 & echo $$`, Spec{Grace: Grace{short, long}, Stdin: strings.NewReader(strings.Repeat("x", 1<<20))}, none,
 			Result{LeftoversStopped: true}, "raise --grace"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -230,7 +230,7 @@ func TestTimeToFinish(t *testing.T) {
 			tt.request(r, r.line())
 			got := r.result()
 			if got.Outcome != tt.want.Outcome || got.Code != tt.want.Code || got.LeftoversStopped != tt.want.LeftoversStopped {
-				t.Errorf("got %+v, want %+v", got, tt.want)
+				t.Fatalf("got %+v, want %+v", got, tt.want)
 			}
 			out, log := r.rest(), r.log.String() // rest returns only when no process has the pipe open
 			if r.lines.Err() != nil || !strings.Contains(log, tt.logged) || tt.logged == "" && (log != "" || out != "finished\n") {

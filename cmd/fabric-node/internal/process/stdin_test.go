@@ -22,7 +22,9 @@ func TestRedirectedFile(t *testing.T) {
 	defer file.Close()
 	for range 2 {
 		content, done := RedirectedFile(file)
-		if got := start(t, Spec{Stdin: content}, "cat").rest(); got != "one\ntwo\n" {
+		r := start(t, Spec{Stdin: content}, "cat")
+		r.result()
+		if got := r.rest(); got != "one\ntwo\n" {
 			t.Errorf("the command reads %q, want the file", got)
 		}
 		done()
