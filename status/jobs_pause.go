@@ -23,7 +23,7 @@ func (r *reader) readPauses(ctx context.Context) (map[string]electionrecord.Paus
 	entries, err := r.bucket.List(ctx, bucketkey.ElectionValue("*", electionrecord.PauseValue))
 	pauses := map[string]electionrecord.Pause{}
 	for _, e := range entries {
-		if p, err := electionrecord.ParsePause(e); err == nil { // doctor reports a foreign record
+		if p, err := electionrecord.ParsePause(e); err == nil { // otherwise the hosts log an error, and the job becomes overdue
 			name, _ := bucketkey.ElectionOf(e.Key)
 			pauses[name] = p
 		}

@@ -81,11 +81,11 @@ func pauseJob(ctx context.Context, a *cli.App, name string, length time.Duration
 		if !a.Table() {
 			return a.Object(pauseObject{name, &paused})
 		}
-		until := "until: " + a.Command("job resume %s", name)
-		if !paused.Until.IsZero() {
-			until = "until " + formatTime(paused.Until, zonedTimeLayout)
+		if paused.Until.IsZero() {
+			_, err = fmt.Fprintf(a.Stdout, "paused %s; to end the pause: %s\n", name, a.Command("job resume %s", name))
+		} else {
+			_, err = fmt.Fprintf(a.Stdout, "paused %s until %s\n", name, formatTime(paused.Until, zonedTimeLayout))
 		}
-		_, err = fmt.Fprintf(a.Stdout, "paused %s %s\n", name, until)
 		return err
 	})
 }
