@@ -37,7 +37,7 @@ func (m *member) updateRecord(ctx context.Context, change func(*roster.Request))
 			return err
 		}
 		m.mu.Lock()
-		change(&m.ask)
+		change(&m.requested)
 		m.mu.Unlock()
 		err = m.writeRecord(ctx, hold.Incarnation, false)
 		if err == nil || !errors.Is(err, kv.ErrRefused) {
@@ -68,7 +68,7 @@ func (m *member) writeRecord(ctx context.Context, inc uint64, gone bool) error {
 	}
 	w := memberrecord.Record{
 		Key: memberrecord.Key(m.cfg.Group, string(m.node.PID())), PID: string(m.node.PID()), Inc: inc,
-		Request: m.ask, Acked: m.acked, RejoinMS: m.cfg.Rejoin.Milliseconds(), Gone: gone,
+		Request: m.requested, Acked: m.acked, RejoinMS: m.cfg.Rejoin.Milliseconds(), Gone: gone,
 		Since: m.since,
 	}
 	m.mu.Unlock()
@@ -103,7 +103,7 @@ const recordRetryInterval = 10 * time.Second
 // recordRetryInterval. It returns nil if v includes it.
 func (m *member) missingFromView(v *roster.View, hold *lease.Hold) <-chan time.Time {
 	self, _ := v.Find(string(m.node.PID()))
-	if hold == nil || self.Inc == hold.Incarnation && self.Membership == m.ask.Membership { // Stay never changes
+	if hold == nil || self.Inc == hold.Incarnation && self.Membership == m.requested.Membership { // Membership never changes
 		m.rewriteAt = time.Time{}
 		return nil
 	}

@@ -13,8 +13,8 @@ func (m *member) groupStatus() registry.GroupStatus {
 	d := registry.GroupStatus{Group: m.cfg.Group, Held: share.indexSet().Count(), Total: share.Total}
 	wants, unit := 0, "indices"
 	m.mu.Lock()
-	if !m.ask.Passive && !m.ask.Idle {
-		wants = m.ask.Workers
+	if !m.requested.Passive && !m.requested.Idle {
+		wants = m.requested.Workers
 	}
 	m.mu.Unlock()
 	if st.parts != nil && st.parts.Count() > 0 {

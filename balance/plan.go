@@ -46,9 +46,9 @@ type viewPlanner struct {
 //	            in the target, and no other member has it
 //	unassigned -------------------------------------------> in Slots
 //	    ^                                                      |
-//	    | acknowledged (acked >= Mark),                        | not in the
+//	    | acknowledged (acked >= RevokedAt),                   | not in the
 //	    | or the membership has ended                          | target
-//	    +-------------------- in Going <-----------------------+
+//	    +----------------- in Revoking <-----------------------+
 //	                     (strict modes only)
 func (p viewPlanner) plan(before, next *roster.View) (soon bool) {
 	next.Kind = p.commonKind(before, next.Members)
@@ -172,7 +172,7 @@ func (p viewPlanner) carryOver(before, next *roster.View, k placement.Kind) {
 			continue
 		}
 		m.Slots, m.Revoking, m.RevokedAt = old.Slots, old.Revoking, old.RevokedAt
-		// StrictEpoch keeps Going until all members have released everything, so that each can get the same
+		// StrictEpoch keeps Revoking until all members have released everything, so that each can get the same
 		// indices again.
 		if !k.Strict() || !same || k.Mode != placement.StrictEpoch && p.hasReleased(old) {
 			m.Revoking, m.RevokedAt = "", 0
@@ -270,7 +270,7 @@ func (p viewPlanner) planStrictIndex(next *roster.View, k placement.Kind, target
 	}
 }
 
-// revoke takes lost from m. Unless m's membership has ended, lost moves to Going, which keeps it from other
+// revoke takes lost from m. Unless m's membership has ended, lost moves to Revoking, which keeps it from other
 // members until m has acknowledged epoch.
 func (p viewPlanner) revoke(m *roster.Member, lost placement.Set, epoch uint64) {
 	if lost == "" {
@@ -284,7 +284,7 @@ func (p viewPlanner) revoke(m *roster.Member, lost placement.Set, epoch uint64) 
 }
 
 // planStrictEpoch revokes everything from all members when anything must change. Once all have released
-// everything, it assigns all targets in one view. Until then, Going records what each member had, so that
+// everything, it assigns all targets in one view. Until then, Revoking records what each member had, so that
 // the pause causes no extra moves.
 func (p viewPlanner) planStrictEpoch(before, next *roster.View, target []placement.Set, units int) {
 	same := units == before.Units

@@ -80,7 +80,7 @@ func newReconciler(m *member) *reconciler {
 
 // reset clears the state for a new incarnation, or for the same one after its lease was in doubt.
 func (r *reconciler) reset(inc uint64) {
-	id := membershipID{string(r.m.node.PID()), inc, r.m.ask.Membership} // Stay never changes
+	id := membershipID{string(r.m.node.PID()), inc, r.m.requested.Membership} // Membership never changes
 	acked := r.own.acked
 	if r.own.id != id {
 		acked = 0
@@ -141,7 +141,7 @@ func (r *reconciler) reconcile(v *roster.View, hold *lease.Hold) {
 	r.updateGroup(v, self, false)
 	r.advanceAck(hold, ackStored)
 	m.mu.Lock()
-	differs := self.Request != m.ask
+	differs := self.Request != m.requested
 	m.mu.Unlock()
 	if differs && r.ack.step != ackWriting {
 		m.rewriteInBackground(hold)

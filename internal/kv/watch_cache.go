@@ -172,10 +172,10 @@ func (c *watchCache) set(e Entry) {
 	}
 }
 
-// run resyncs about every Reread, and after each Nudge, until ctx ends.
+// run resyncs about every Reread, and after each ResyncWatches, until ctx ends.
 func (c *watchCache) run(ctx context.Context) {
 	for tries := 0; ctx.Err() == nil; {
-		nudged := c.b.ResyncRequested()
+		resyncRequested := c.b.ResyncRequested()
 		err := c.refresh(ctx)
 		if err != nil {
 			if tries == 0 {
@@ -186,7 +186,7 @@ func (c *watchCache) run(ctx context.Context) {
 			}
 			tries++
 			select {
-			case <-nudged: // a Nudge came while the resync was failing
+			case <-resyncRequested: // ResyncWatches was called while the resync was failing
 				c.lastFullResync = time.Time{}
 			default:
 			}
@@ -198,7 +198,7 @@ func (c *watchCache) run(ctx context.Context) {
 			waits = false
 			select {
 			case <-ctx.Done():
-			case <-nudged:
+			case <-resyncRequested:
 				c.lastFullResync = time.Time{}
 			case <-timer.C:
 			case <-c.readNeeded:
@@ -267,7 +267,7 @@ func (c *watchCache) readRequested(ctx context.Context) error {
 	for key, e := range asked {
 		if l := c.feedSubs[key]; l != nil { // not the watch of a pattern: that one needs all keys
 			waiting = appendUnsynced(waiting, l)
-		} else if _, known := c.known[key]; known && e.Rev == 0 { // a resync or the feed has provided the key since Ask
+		} else if _, known := c.known[key]; known && e.Rev == 0 { // a resync or the feed has provided the key since RequestRead
 			delete(asked, key)
 		}
 	}

@@ -149,7 +149,7 @@ func (ca *candidate) awaitHolderEnd(ctx context.Context, e kv.Entry, r ClaimReco
 		case isPID(pid):
 			return false, e, ErrTaken
 		}
-		// The PID has no claim, so the holder probably ended long ago: see Conclude.
+		// The PID has no claim, so the holder probably ended long ago: see PollOver.
 	}
 	return ca.awaitHolderChange(ctx, e, r)
 }

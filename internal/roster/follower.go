@@ -28,7 +28,7 @@ func (r *Roster) onAnnouncement(from string, data []byte) {
 func (r *Roster) follow(ctx context.Context) {
 	r.requestRead()
 	var want View // the newest view that was announced and not yet read
-	nudged := r.bucket.ResyncRequested()
+	resyncRequested := r.bucket.ResyncRequested()
 	for n := 0; ctx.Err() == nil; { // n counts consecutive failed reads
 		every := idleBeaconInterval(len(r.view.Get().Members))
 		timer := time.NewTimer(2*every + rand.N(every))
@@ -47,8 +47,8 @@ func (r *Roster) follow(ctx context.Context) {
 			}
 			want = View{Token: a.Token, Epoch: a.Epoch}
 		case <-r.readRequests:
-		case <-nudged: // the connection was interrupted
-			nudged = r.bucket.ResyncRequested()
+		case <-resyncRequested: // the connection was interrupted
+			resyncRequested = r.bucket.ResyncRequested()
 		case <-timer.C:
 			silent = true
 		}
