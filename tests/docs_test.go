@@ -318,15 +318,22 @@ func TestDecisions(t *testing.T) {
 	}
 }
 
-// TestGuaranteesAreTested checks that every guarantee names a test, and that every test
-// which the documents name exists.
+// TestGuaranteesAreTested checks that every guarantee has a row with a test on the page of their tests, and that every
+// test which the documents name exists.
 func TestGuaranteesAreTested(t *testing.T) {
+	const page = "docs/internals/guarantee-tests.md"
 	name := regexp.MustCompile("`(Test[A-Z]\\w+)`")
+	rows := read(t, page)
 	guarantees := strings.Split(read(t, "docs/reference/guarantees.md"), "\n### ")[1:]
 	for _, text := range guarantees {
-		if !name.MatchString(text) {
-			heading, _, _ := strings.Cut(text, "\n")
-			t.Errorf("the guarantee %q names no test", heading)
+		heading, _, _ := strings.Cut(text, "\n")
+		_, row, _ := strings.Cut(rows, "\n| ["+heading+"](")
+		row, _, _ = strings.Cut(row, "\n")
+		if !name.MatchString(row) {
+			t.Errorf("%s has no row with a test for the guarantee %q", page, heading)
+		}
+		if name.MatchString(text) {
+			t.Errorf("the guarantee %q names a test: move that to %s", heading, page)
 		}
 	}
 	if len(guarantees) < 20 {
