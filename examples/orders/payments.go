@@ -25,7 +25,8 @@ var paymentStream = jetstream.StreamConfig{
 }
 
 // paymentGroup sets no limit on the attempts, because a payment must not be skipped unnoticed. An event that keeps
-// failing delays only its own order, and "fabric-node status" reports it.
+// failing delays only its own order, and "fabric-node status" reports it. If your events may be skipped, wrap
+// consume.ErrPermanent in the errors that a retry cannot cure.
 var paymentGroup = consume.Config{Stream: paymentStream.Name, Group: "payments", PartitionToken: 2, KeyToken: 3}
 
 // A payment is the body of a payment event.
