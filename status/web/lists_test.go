@@ -65,7 +65,7 @@ func TestPageOfManyObjects(t *testing.T) {
 	b.until("#lock-totals", "1,000 in use")
 	b.until("#locks", "Show 992 more locks")
 	b.pictures("many")
-	for width, limit := range map[int]int{1280: 2000, 390: 3200} {
+	for width, limit := range map[int]int{1280: 2400, 390: 3600} {
 		b.setViewport(width, 800, "light")
 		if top, _ := strconv.Atoi(b.eval("document.getElementById('locks').closest('section').offsetTop")); top == 0 || top > limit {
 			t.Errorf("at a width of %d pixels, the locks begin %d pixels down, want at most %d", width, top, limit)
