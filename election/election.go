@@ -154,8 +154,8 @@ func (t *Term) reportResult(ctx context.Context, err error) {
 	if err == nil || errors.Is(err, fabric.ErrDraining) {
 		return
 	}
-	switch cause := t.stopCause(ctx); {
-	case cause == nil:
+	switch cause := cmp.Or(context.Cause(ctx), context.Cause(t.ctx)); {
+	case cause == nil && (t.e.cfg.HoldOnSuspend || t.Valid()):
 		t.Fail(err)
 	case !errors.Is(err, cause) && !errors.Is(err, context.Canceled) && !errors.Is(err, ctx.Err()):
 		t.e.cfg.Logger.Warn("the leader's work failed while it was stopping", "election", t.e.cfg.Name, "pid", t.e.node.PID(), "term", t.Number(), "err", err)

@@ -3,8 +3,10 @@ package status_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 	"unicode"
@@ -86,6 +88,27 @@ func TestFailingLeaders(t *testing.T) {
 			want[i] = "billing has no leader: " + want[i]
 		}
 		if got := c.eventTexts(began, "has no leader"); !slices.Equal(got, want) {
+			t.Errorf("history %q, want %q", got, want)
+		}
+	})
+}
+
+// Waiting candidates take over at once, so the recorder may miss the records that end the terms.
+func TestHistoryOfQuickFailures(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		c, began := newTestFabric(t, s, "a", "b", "c"), time.Now()
+		var candidates sync.WaitGroup
+		var want []string
+		for _, pid := range []fabric.PID{"a", "b", "c"} {
+			e := electionOf(t, c.members[pid], "billing")
+			candidates.Go(func() {
+				_ = e.Lead(t.Context(), func(context.Context, *election.Term) error { time.Sleep(time.Second); return errExit })
+			})
+			want = append(want, fmt.Sprintf("billing has no leader: the work of %s failed: exit code 7", pid))
+		}
+		candidates.Wait()
+		time.Sleep(time.Second)
+		if got := slices.Sorted(slices.Values(c.eventTexts(began, "has no leader"))); !slices.Equal(got, want) {
 			t.Errorf("history %q, want %q", got, want)
 		}
 	})
