@@ -51,7 +51,7 @@ func (e *Election) Once(ctx context.Context, period time.Duration, f func(contex
 func (e *Election) OnceAt(ctx context.Context, due time.Time, period time.Duration, f func(context.Context, *Term) error) (Run, error) {
 	c := &onceCall{e: e, due: due, period: period, f: f}
 	err := c.runOrWait(ctx)
-	for err == errRetryPlanned {
+	for errors.Is(err, errRetryPlanned) {
 		err = c.awaitRetry(ctx)
 		if err == nil {
 			err = c.runOrWait(ctx)
@@ -189,12 +189,12 @@ func (e *Election) Done(ctx context.Context, due time.Time, period time.Duration
 	for began, startDeadline := time.Now(), time.Now().Add(min(time.Second, period/4)); ; {
 		last, reason := e.peekPeriod(ctx, due, period)
 		if reason != nil || last.By == "" || last.By == e.callerName() {
-			return last, reason == errNothingDue
+			return last, errors.Is(reason, errNothingDue)
 		}
 		if time.Now().After(startDeadline) {
 			if pid, _ := e.liveLeader(ctx); pid == "" || time.Since(due) >= min(period, maxPassiveWait) {
 				last, reason = e.peekPeriod(ctx, due, period) // the run may have ended just now
-				return last, reason == errNothingDue
+				return last, errors.Is(reason, errNothingDue)
 			}
 		}
 		if pause.For(ctx, 50*time.Millisecond+min(time.Since(began)/10, 2*time.Second)) != nil {

@@ -86,11 +86,11 @@ func TestEveryCodeHasAnAlert(t *testing.T) {
 		cluster := fmt.Sprintf("%s-%s", p.Code, p.Severity)
 		fabric := gauge.Label(cluster, "production")
 		for _, s := range append(gauge.SamplesOf(&status.Fabric{Problems: []status.Problem{p}}), gauge.Sample{Family: gauge.Connected, Value: 1}) {
-			labels := fmt.Sprintf("fabric=%q", fabric)
+			labels := []string{fmt.Sprintf("fabric=%q", fabric)}
 			for i, name := range s.Labels {
-				labels += fmt.Sprintf(",%s=%q", name, s.LabelValues[i])
+				labels = append(labels, fmt.Sprintf("%s=%q", name, s.LabelValues[i]))
 			}
-			series = append(series, fields{"series": s.PrometheusName() + "{" + labels + "}", "values": fmt.Sprintf("%vx10", s.Value)})
+			series = append(series, fields{"series": s.PrometheusName() + "{" + strings.Join(labels, ",") + "}", "values": fmt.Sprintf("%vx10", s.Value)})
 		}
 		labels := fields{"fabric": fabric, "code": p.Code, "severity": p.Severity}
 		if p.Election != "" {

@@ -38,11 +38,11 @@ func TestParseGroup(t *testing.T) {
 		for name, value := range tt.records {
 			entries = append(entries, kv.Entry{Key: bucketkey.GroupValue("g", name), Value: []byte(value)})
 		}
-		got := ""
+		var groups []string
 		for _, g := range ParseGroups(entries) {
-			got += fmt.Sprint(g.Start.Stream, " ", g.Start.KeyToken, g.Start.Partitions, g.Skips())
+			groups = append(groups, fmt.Sprint(g.Start.Stream, " ", g.Start.KeyToken, g.Start.Partitions, g.Skips()))
 		}
-		if got != tt.want {
+		if got := strings.Join(groups, ", "); got != tt.want {
 			t.Errorf("%s: got %q, want %q", tt.name, got, tt.want)
 		}
 	}
