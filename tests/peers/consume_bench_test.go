@@ -218,7 +218,7 @@ func (r *streamRun) prepareFabric(cfg consume.Config) (start func()) {
 			Cluster: "bench", PID: fabric.PID(name), URL: r.server.readyText, NATS: []nats.Option{nats.SetCustomDialer(r)},
 		}))(r.b)
 		if len(nodes) == 0 { // at the lowest level, an unpartitioned group would have 1024 partitions
-			natstest.Check(r.b, inside.Host(node).Session.Bucket().Raise(r.b.Context(), level.Build))
+			natstest.Check(r.b, inside.Host(node).Session.Bucket().RaiseLevel(r.b.Context(), level.Build))
 		}
 		nodes = append(nodes, node)
 	}
