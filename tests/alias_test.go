@@ -2,6 +2,7 @@ package tests
 
 import (
 	"github.com/natsfabric/natsfabric/balance"
+	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 )
@@ -12,6 +13,7 @@ var (
 	_ error = &fabric.NameError{Field: "", Name: "", Reason: ""}
 	_ error = &election.NameError{Field: "", Name: "", Reason: ""}
 	_ error = &balance.NameError{Field: "", Name: "", Reason: ""}
+	_ error = &consume.NameError{Field: "", Name: "", Reason: ""}
 	_ error = &fabric.ForeignRecordError{Key: ""}
 
 	_ interface{ Unwrap() error } = &fabric.ForeignRecordError{}

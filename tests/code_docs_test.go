@@ -22,7 +22,7 @@ var externalNames = []string{
 	"NewSession", "NewElection", "Mutex", "Observe", "Rev", "RunOrDie", "OnStartedLeading", "OnNewLeader",
 	"LeaseDuration", "RenewDeadline",
 	// BurntSushi/cluster
-	"CloseRemote", "SetDebug",
+	"SetDebug",
 	// Consul and memberlist
 	"Lock", "Create", "NodeMeta", "UpdateNode", "NotifyJoin", "NotifyLeave", "NotifyUpdate", "SendBestEffort",
 	"SendReliable",
