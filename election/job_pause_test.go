@@ -133,6 +133,36 @@ func TestPauseOfACrontabJob(t *testing.T) {
 	})
 }
 
+// Each case begins while the job's first run is in progress, and the job has just been paused. The calls at 70 s and 90 s
+// are in the next period, and the pause ends between them.
+func TestPauseOfACrontabJobSurvives(t *testing.T) {
+	for name, tt := range map[string]struct {
+		fault   func(h *jobHosts)
+		starts  string
+		results string
+	}{
+		"a crash of the host": {func(h *jobHosts) { h.crashLastRunner() }, "0 110", "crashed ok"}, // the next host first watches its lease
+		"an outage of NATS":   {func(h *jobHosts) { h.at(15); h.server.Stop(); h.at(50); h.server.Start() }, "0 90", "ok ok"},
+		"but not a deletion":  {func(h *jobHosts) { h.at(15); h.deleteJob() }, "0 70", "ok"},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			h := newJobHosts(t, s, election.Config{}, workFor(10, nil))
+			defer h.stopAll()
+			h.callOnce("a", time.Minute)
+			h.at(2)
+			h.pause(0)
+			tt.fault(h)
+			h.at(70)
+			<-h.callOnce("b", time.Minute).ended
+			h.at(90)
+			h.resume()
+			<-h.callOnce("c", time.Minute).ended
+			h.expectStarts(tt.starts)
+			h.expectResults(tt.results)
+		})
+	}
+}
+
 func TestRepeatedPauseKeepsItsStart(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		h := newJobHosts(t, s, election.Config{}, workFor(0, nil))

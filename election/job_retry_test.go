@@ -99,6 +99,37 @@ func TestCrontabJobIsRetriedOnAnotherHost(t *testing.T) {
 	})
 }
 
+// Two hosts call a crontab job that always fails. Whatever happens after the first attempt, the job fails three times, and the
+// hosts that are left return the last attempt.
+func TestRetriesOfACrontabJobSurvive(t *testing.T) {
+	for name, tt := range map[string]struct {
+		fault   func(h *jobHosts)
+		results string
+	}{
+		"a crash in the backoff":   {func(h *jobHosts) { h.crashLastRunner() }, "failed failed failed"},
+		"a crash during a retry":   {func(h *jobHosts) { h.at(13); h.crashLastRunner() }, "failed crashed failed failed"},
+		"an outage in the backoff": {func(h *jobHosts) { h.server.Stop(); h.at(50); h.server.Start() }, "failed failed failed"},
+		"an outage during a retry": {func(h *jobHosts) { h.at(13); h.server.Stop(); h.at(50); h.server.Start() }, "failed failed failed"},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			h := newJobHosts(t, s, election.Config{Attempts: 3}, workFor(2, errDiskFull))
+			defer h.stopAll()
+			h.callOnce("a", time.Hour)
+			h.at(1)
+			h.callOnce("b", time.Hour)
+			h.at(3)
+			tt.fault(h)
+			for pid, host := range h.hosts {
+				<-host.ended
+				if run := host.run; run.Result() != "failed" || run.Retry != 2 {
+					t.Errorf("Once of %s = %+v, %v, want the second retry, which has failed", pid, run, host.err)
+				}
+			}
+			h.expectResults(tt.results)
+		})
+	}
+}
+
 // A single host runs a crontab job that always fails.
 func TestOnceReturnsTheErrorOfTheLastAttempt(t *testing.T) {
 	for name, tt := range map[string]struct {
