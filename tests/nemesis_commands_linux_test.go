@@ -280,7 +280,7 @@ func TestNemesisCommands(t *testing.T) {
 	}
 
 	since := len(nm.events()) - 1
-	for _, host := range nm.members { // the commands of lead and balance start anew only then
+	for _, host := range nm.members { // the commands of lead and balance restart only then
 		nm.signalHost(host, syscall.SIGTERM)
 	}
 	defer nm.checkOverlaps()
