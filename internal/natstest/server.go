@@ -39,7 +39,8 @@ type Server struct {
 // change the server's options first.
 func Start(t testing.TB, tune ...func(*server.Options)) *Server {
 	t.Helper()
-	opts := &server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, StoreDir: t.TempDir()}
+	// A port that the system chooses could go to another test's server while this one is stopped.
+	opts := &server.Options{Host: "127.0.0.1", Port: Must(FreePort())(t), StoreDir: t.TempDir()}
 	for _, f := range tune {
 		f(opts)
 	}
