@@ -243,8 +243,8 @@ func TestTimeToFinish(t *testing.T) {
 // With --on-loss ignore or signal:NAME, the command is released once, and runs to its own end.
 func TestLossThatLetsTheCommandContinue(t *testing.T) {
 	released := make(chan struct{})
-	spec := Spec{OnLoss: LossAction{lossSignal, syscall.SIGHUP}, Release: func() { close(released) }}
-	r := start(t, spec, `trap "echo heard; sleep 0.3; exit 3" HUP; echo ready; while :; do sleep 0.05; done`)
+	spec := Spec{OnLoss: LossAction{lossSignal, syscall.SIGUSR1}, Release: func() { close(released) }}
+	r := start(t, spec, `trap "echo heard; sleep 0.3; exit 3" USR1; echo ready; while :; do sleep 0.05; done`)
 	r.line()
 	r.handOver()
 	r.line()
