@@ -137,8 +137,14 @@ func (c *cronHosts) advanceTime(d time.Duration) {
 	natstest.Check(c.t, err)
 }
 
+// expectedMail matches what an invocation may print despite -q, for the values of $NIGHT that allow anything.
+var expectedMail = map[string]*regexp.Regexp{"death": keeperMail, "poison": keeperMail,
+	"fails": regexp.MustCompile(`^fabric-node: nightly already ran .* exit code 4\n$`)}
+
+var keeperMail = regexp.MustCompile(`^time=.* why="fabric-node has ended without stopping them"\n$`)
+
 // runOnAllHosts runs the crontab's command on all hosts at once, and returns the exit codes in order. It
-// fails if cron would send an email.
+// fails if cron would send an email that is not expected.
 func (c *cronHosts) runOnAllHosts(night string) (codes []int) {
 	if night == "outage" {
 		c.server.signal(syscall.SIGTERM)
@@ -149,7 +155,8 @@ func (c *cronHosts) runOnAllHosts(night string) (codes []int) {
 	for i, host := range crontabHosts {
 		cmd := c.command(fabricNode(c.t), night, "lead", "-q", "-i", host, "nightly", "--once", c.period, "--", "sh", "-c", backupScript, fmt.Sprint(c.releases[host]))
 		wg.Go(func() {
-			if out, _ := cmd.CombinedOutput(); len(out) > 0 {
+			out, _ := cmd.CombinedOutput()
+			if mail := expectedMail[night]; len(out) > 0 && (mail == nil || !mail.Match(out)) {
 				c.t.Errorf("day %d: %s sends a mail: %s", c.day, host, out)
 			}
 			codes[i] = cmd.ProcessState.ExitCode()
