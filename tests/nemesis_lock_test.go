@@ -35,8 +35,10 @@ var nemesisLocks = map[string]struct {
 }
 
 const (
-	// An impatient contender waits for between one and five times shortLockTimeout.
-	shortLockTimeout = 50 * time.Millisecond
+	// The timeout of an impatient contender is shortLockTimeout, doubled up to lockTimeoutDoublings times. The longest is well
+	// below the lease, so no single wait can detect a crash, but is enough to get a free slot on a busy machine.
+	shortLockTimeout     = 50 * time.Millisecond
+	lockTimeoutDoublings = 5
 	// maxLockWait is how long a request may wait while no fault is active.
 	maxLockWait = 30 * time.Second
 	// lockWatchGoroutines is how many more goroutines a member may have while it watches the holders of locks.
@@ -65,7 +67,7 @@ func (m *nemesisProcess) runLocks(ctx context.Context) {
 func (m *nemesisProcess) holdLock(ctx context.Context, locker *lock.Locker, name string, contender uint64, impatient bool) error {
 	if impatient {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, shortLockTimeout+rand.N(4*shortLockTimeout))
+		ctx, cancel = context.WithTimeout(ctx, shortLockTimeout<<rand.N(lockTimeoutDoublings+1))
 		defer cancel()
 	}
 	began := sharedClock()
