@@ -3,6 +3,7 @@ package election_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -161,6 +162,26 @@ func TestPauseOfACrontabJobSurvives(t *testing.T) {
 			h.expectResults(tt.results)
 		})
 	}
+}
+
+// A process that is deployed during a pause must say why it runs nothing, also if it brings a new command.
+func TestNewHostLogsThePause(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		h := newJobHosts(t, s, election.Config{Command: "old"}, workFor(0, nil))
+		defer h.stopAll()
+		h.follow("a")
+		h.at(65)
+		h.pause(0)
+		h.stop("a")
+		var log strings.Builder
+		h.cfg.Command, h.cfg.Logger = "new", slog.New(slog.NewTextHandler(&log, nil))
+		h.follow("b")
+		h.at(68)
+		h.stop("b")
+		if got := strings.Count(log.String(), "the job is paused"); got != 1 {
+			t.Errorf("the pause is logged %d times, want once:\n%s", got, &log)
+		}
+	})
 }
 
 func TestRepeatedPauseKeepsItsStart(t *testing.T) {

@@ -216,12 +216,12 @@ func (e *Election) timeUntilDue(ctx context.Context, sched *scheduleState) (time
 	if err != nil || rec.Since.IsZero() || rec.unmarkedAbandonedRun() != nil {
 		return 0, nil
 	}
-	if info := e.describeCaller(runRequest{calledAt: sched.startedAt, followsSchedule: true}, now); rec.isNewCaller(info) || rec.isNameClash(info, now) && rec.isNewRival(info.command) {
-		return 0, nil
-	}
 	if rec.pause.ActiveAt(now) && !rec.pause.Since.Equal(sched.loggedPause) {
 		sched.loggedPause = rec.pause.Since
 		e.cfg.Logger.Warn("the job is paused", "election", e.cfg.Name, "pid", e.node.PID(), "by", rec.pause.By, "reason", rec.pause.Reason)
+	}
+	if info := e.describeCaller(runRequest{calledAt: sched.startedAt, followsSchedule: true}, now); rec.isNewCaller(info) || rec.isNameClash(info, now) && rec.isNewRival(info.command) {
+		return 0, nil
 	}
 	run, due, err := rec.decideScheduled(now, *sched)
 	if due || rec.changed || errors.Is(err, ErrNoTime) {
