@@ -7,11 +7,32 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A retry is requested for a stuck message while no member runs. The next member handles the message, and then sees the
-// request. The message was never skipped, so it is not delivered again.
+// A retry is prepared while a message is stuck, and stored only when the message has succeeded. The message was never skipped,
+// so it is not delivered again.
+func TestLateRetryOfASucceededMessage(t *testing.T) {
+	withFixture(t, func(t *testing.T, b *fixture) {
+		cfg, bill := b.billing("atomic")
+		var down atomic.Bool
+		a := b.join("a", cfg, failKeysWhile(bill, &down, "ada"))
+		b.send("ada")
+		time.Sleep(2 * time.Second)
+		req := natstest.Must(prepareRequest(t.Context(), a.node, Config{Group: "g"}, 1, true))(t)
+		down.Store(false)
+		b.awaitAll(cfg)
+		natstest.Check(t, editRequestsAsAdmin(t.Context(), a.node, "g", func(list []consumerecord.Request) ([]consumerecord.Request, error) {
+			return withRequest(list, req), nil
+		}))
+		time.Sleep(3 * time.Second)
+		b.awaitAll(cfg)
+	})
+}
+
+// A retry is requested for a stuck message while no member runs. The next member handles the message once, whether it sees the
+// request before that or afterwards.
 func TestRetryDuringRestart(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("atomic")

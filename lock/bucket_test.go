@@ -73,7 +73,8 @@ func TestTokensRiseAfterARestore(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, "a", mutex), join(t, s, "b", mutex)
 		restore := backUp(t, s)
-		for range 230 {
+		// The times of renewals are random, and the restore must not come just after one of b.
+		for began := time.Now(); time.Since(began) < ttl || b.node.LeaseLeft() > ttl*3/4; {
 			release(t, a.acquire(t, "x"))
 			time.Sleep(30 * time.Millisecond)
 		}

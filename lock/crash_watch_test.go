@@ -123,23 +123,22 @@ func TestShortLivedWaitersGetTheLockOfACrashedHolder(t *testing.T) {
 	}
 }
 
-// The holder's renewals are late again and again, but always in time. What the waiters have seen of one delay must
-// not count towards the next.
+// The holder's renewals are late twice, but in time. A different waiter sees each delay, and together they are longer than the
+// lease. What the first has stored must not count for the second.
 func TestSilencesOfDifferentRenewalsDoNotAddUp(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const delay = ttl * 4 / 5
 		holder := join(t, s, "holder", mutex, guest)
+		first, second := join(t, s, "first", mutex, guest), join(t, s, "second", mutex, guest)
 		held := holder.acquire(t, "x")
-		done := natstest.Go(func() bool {
-			shortLivedWaiters(t, s, 500*time.Millisecond, 500*time.Millisecond, 3*ttl, func() { t.Error("a live holder has lost its lock") })
-			return true
-		})
-		for len(done) == 0 {
+		for _, waiter := range []process{first, second} {
 			holder.link.Cut()
-			for holder.node.LeaseLeft() > ttl/10 {
-				time.Sleep(10 * time.Millisecond)
+			if _, err := waiter.Acquire(natstest.Within(t, delay), "x"); err == nil {
+				t.Fatalf("%s has taken the lock from a live holder", waiter.node.PID())
 			}
+			natstest.Check(t, waiter.node.Leave(t.Context()))
 			holder.link.Heal()
-			time.Sleep(100 * time.Millisecond)
+			natstest.Eventually(t, "a renewal", func() bool { return holder.node.LeaseLeft() > ttl*4/5 })
 		}
 		if !held.Valid() {
 			t.Errorf("the lock has ended: %v", context.Cause(held.Context()))
