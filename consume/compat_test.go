@@ -88,6 +88,7 @@ func (b *fixture) oldReads(w *testMember) bool {
 // In a group that release 0.3.0 has begun, neighbours pass a stuck key at level 2, too. Release 0.2.0 cannot read the record
 // until the key has caught up, whoever stores the record.
 func TestCursorWithPendingKeysIsSealed(t *testing.T) {
+	natstest.Long(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		keys := keysOfOnePartition(2)
 		b.beginAtLevel2()

@@ -34,6 +34,7 @@ func (b *fixture) publishTo(subjects ...string) {
 // Each member receives only its own partitions. While members come and go, every message is handled once, in order, and has one
 // output.
 func TestPartitionedStream(t *testing.T) {
+	natstest.Long(t)
 	for _, partitions := range []int{1, 7, 100} {
 		t.Run(fmt.Sprint(partitions), func(t *testing.T) {
 			withFixture(t, func(t *testing.T, b *fixture) {

@@ -97,6 +97,7 @@ func TestPreloadIsIncomplete(t *testing.T) {
 // When failing keys recover, their messages are far apart. A member that has read them once knows their sizes, so it needs
 // no consumer for each of them, whether or not it reads the whole stream.
 func TestRecoveryCreatesFewConsumers(t *testing.T) {
+	natstest.Long(t)
 	for name, cfg := range map[string]Config{
 		"plain":                  {},
 		"partitioned":            {PartitionToken: 3},
