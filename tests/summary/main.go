@@ -134,10 +134,11 @@ var (
 	testCommand = regexp.MustCompile(` go test \S+ -run .*`)
 )
 
-// skipReason returns the message of t.Skip, which is the last one that the test has logged.
+// skipReason returns the message of t.Skip, which is the last one that the test has logged. Only package testscript
+// logs something afterwards: the script's transcript, which begins with its working directory.
 func skipReason(output []string) string {
 	for _, line := range slices.Backward(output) {
-		if m := logLine.FindStringSubmatch(line); m != nil {
+		if m := logLine.FindStringSubmatch(line); m != nil && m[1] != "WORK=$WORK" {
 			return testCommand.ReplaceAllString(m[1], " go test")
 		}
 	}

@@ -33,6 +33,11 @@ func TestReports(t *testing.T) {
 			counted: "    2 skipped: takes long; to run it: FABRIC_TEST=ci go test\n    1 skipped: no reason given\n    1 skipped: run as root\n0 passed, 0 failed, 4 skipped\n",
 		},
 		{
+			name:    "the transcript of a script is not its reason",
+			input:   events("TestE2E/a", "skip", "    cmd.go:380: takes long", "    testscript.go:9: WORK=$WORK", "        exe="),
+			counted: "    1 skipped: takes long\n0 passed, 0 failed, 1 skipped\n",
+		},
+		{
 			name:    "a test that another run has passed is not skipped",
 			input:   slow("TestA") + events("TestA", "pass", "    a_test.go:3: starting") + slow("TestA"),
 			counted: "1 passed, 0 failed, 0 skipped\n",
