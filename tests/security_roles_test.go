@@ -92,10 +92,10 @@ func TestNamesOfHosts(t *testing.T) {
 					t.Errorf("dead letter %+v of %+v, %v", d, d.Message, err)
 				}
 			}
-			counts, err := root.Mail(ctx)
-			if err != nil || len(counts) != 1 || counts[0] != (fabric.MailCount{PID: m.PID(), Mailbox: true}) {
-				t.Errorf("Mail = %v, %v", counts, err)
-			}
+			until(t, func() error { // the message leaves its mailbox after the dead letter is stored
+				counts, err := root.Mail(ctx)
+				return errorUnless(err == nil && len(counts) == 1 && counts[0] == fabric.MailCount{PID: m.PID(), Mailbox: true}, "Mail = %v, %v", counts, err)
+			})
 			user := string(root.PID())
 			if layout != permission.Shared {
 				user += ".ctl"

@@ -21,7 +21,7 @@ import (
 )
 
 // troubleLease replaces the shipped lease, so that each trouble takes seconds. A cluster needs the shipped one.
-const troubleLease = 4 * time.Second
+const troubleLease, shippedLease = 4 * time.Second, 15 * time.Second
 
 // A troubleFabric is a server with the fabric "shop", its processes, and the tools that an operator uses. The processes
 // are started from the shipped files: web-1 from the unit of lead, web-2 and the dashboard from their manifests.

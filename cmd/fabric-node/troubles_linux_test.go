@@ -338,6 +338,7 @@ func (n *troubleFabric) exercise(tr trouble) (moment time.Time) {
 		time.Sleep(troubleLease) // nothing can be asked whether the leases have run out
 	case "no quorum":
 		n.until("the metrics", `lease_remaining_seconds\S+ 0\n`, func() string { _, text := get(n.t, n.procs["web-2"].http+"/metrics"); return text })
+		time.Sleep(time.Until(began.Add(shippedLease + eventTimeTolerance))) // the leader may have renewed later than web-2
 	default:
 		n.until("leader", "^"+tr.leader+`\n?$`, func() string { _, out, _ := runCLI(n.t, n.args("leader", "billing")...); return out })
 		n.until("members, beside status", `^the same$`, n.compareMembers)
