@@ -91,11 +91,21 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 	var last *Fabric // the last snapshot that was yielded; nil if the next one must be yielded in any case
 	var away error   // the last error that was yielded; nil if a snapshot has followed it
 	asked := time.Now()
-	var paid time.Time // the token bucket: when the next snapshot would be due at the average rate
+	var paid time.Time        // the token bucket: when the next snapshot would be due at the average rate
+	var behindSince time.Time // since when the cached records have been incomplete; zero if they are not
 	for {
 		viewsRead, electionsRead := applyChanges(views, w.views), applyChanges(elections, w.elections)
-		if viewsRead && electionsRead || !nc.IsConnected() {
-			f, err := w.readSnapshot(ctx)
+		cached := viewsRead && electionsRead
+		if cached {
+			behindSince = time.Time{}
+		} else if behindSince.IsZero() {
+			behindSince = time.Now()
+		}
+		// The cache cannot catch up while the bucket has no leader. So after a while, read without it, to find that out.
+		if wait := pollInterval - time.Since(behindSince); wait > 0 && nc.IsConnected() {
+			timer.Reset(wait)
+		} else {
+			f, err := w.readSnapshot(ctx, cached)
 			switch {
 			case ctx.Err() != nil:
 			case err != nil && (away == nil || outageCode(err) != "" && outageCode(err) != outageCode(away)):
@@ -182,13 +192,16 @@ func applyChanges(w *kv.Watch, known map[string]kv.Entry) bool {
 	return synced
 }
 
-// readSnapshot takes a snapshot from the cached records and fresh reads of all others.
-func (w *watch) readSnapshot(ctx context.Context) (*Fabric, error) {
+// readSnapshot takes a snapshot from the cached records, if cached is set, and fresh reads of all others.
+func (w *watch) readSnapshot(ctx context.Context, cached bool) (*Fabric, error) {
 	if !w.control.NC.IsConnected() {
 		return nil, fabric.ErrDisconnected
 	}
 	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout+w.cfg.Ask)
 	defer cancel()
+	if !cached {
+		return w.read(ctx, w.readRosters, w.vitals.addLatest)
+	}
 	return w.read(ctx, func(_ context.Context, s *snapshot) error {
 		s.views, s.elections = slices.Collect(maps.Values(w.views)), slices.Collect(maps.Values(w.elections))
 		return nil
