@@ -8,29 +8,48 @@ import (
 	"testing"
 )
 
-// sizeVariable is the environment variable that selects how much is tested. Without it, `go test ./...` is
-// quick. "ci" adds the slow tests, and "night" also runs the fault tests at full length.
+// sizeVariable is the environment variable that selects how much is tested.
 const sizeVariable = "FABRIC_TEST"
 
-// size returns 0 for a quick run, 1 for CI and 2 for a nightly run. It reads the environment during each
-// test, so that the go command includes the variable in the test's cache key.
-func size() int {
+// A runSize says which tests run. Each size includes the tests of the smaller ones.
+type runSize int
+
+const (
+	quickRun runSize = iota // go test ./...
+	gateRun                 // .ci/run
+	slowRun                 // all slow tests
+	nightRun                // also the fault tests at full length
+)
+
+// size reads the environment during each test, so that the go command includes the variable in the
+// test's cache key.
+func size() runSize {
 	switch v := os.Getenv(sizeVariable); v {
 	case "":
-		return 0
+		return quickRun
+	case "gate":
+		return gateRun
 	case "ci":
-		return 1
+		return slowRun
 	case "night":
-		return 2
+		return nightRun
 	default:
-		panic(fmt.Sprintf("%s=%s: it must be ci, night or empty", sizeVariable, v))
+		panic(fmt.Sprintf("%s=%s: it must be gate, ci, night or empty", sizeVariable, v))
 	}
 }
 
-// Slow skips a slow test, except in CI and in nightly runs.
+// Gate marks a slow test that must pass before every merge. .ci/run runs it, and a quick run skips it.
+func Gate(t testing.TB) {
+	t.Helper()
+	if size() < gateRun {
+		skipUnlessSize(t, "gate")
+	}
+}
+
+// Slow marks a slow test that .ci/run leaves out. It runs with FABRIC_TEST=ci, and every night.
 func Slow(t testing.TB) {
 	t.Helper()
-	if size() < 1 {
+	if size() < slowRun {
 		skipUnlessSize(t, "ci")
 	}
 }
@@ -61,16 +80,16 @@ func skipUnlessSize(t testing.TB, size string) {
 	t.Skipf("takes long; to run it: %s=%s go test %s -run '^%s$'", sizeVariable, size, pkg, t.Name())
 }
 
-// Quick reports whether the slow tests are skipped.
-func Quick() bool { return size() == 0 }
+// Quick reports whether the tests that call Slow are skipped.
+func Quick() bool { return size() < slowRun }
 
 // Night reports whether this is a nightly run.
-func Night() bool { return size() == 2 }
+func Night() bool { return size() == nightRun }
 
 // Fewer returns n, or an eighth of n in a quick run or under the race detector. Use it for the number of
 // random steps in a test, or the time that it covers. Call it during the test.
 func Fewer[N ~int | ~int64](n N) N {
-	if Race || size() < 1 {
+	if Race || Quick() {
 		return n / 8
 	}
 	return n
