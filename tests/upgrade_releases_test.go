@@ -36,6 +36,7 @@ var releases = []*release{
 	{version: "0.2.0", commit: "1111c5f3dc22d94b173a1ed2d5818ea71309e3c5", level: 2},
 	{version: "0.3.0", commit: "34975d61ec9232d4a26f2be896950e367476c5e3", level: 3},
 	{version: "0.4.0", commit: "8f35076f9936c72a8688a9f1429e9adbe305095c", level: 4},
+	{version: "0.5.0", commit: "27860fe36e9a7d61d9dfdd657df6ed6bbd2ffdfd", level: 5},
 } // end of releases
 
 var (
@@ -66,7 +67,7 @@ func (r *release) fabricNode(t testing.TB) string {
 // program builds one of the release's programs on first use. It skips the test if the history is missing.
 func (r *release) program(t testing.TB, name string, args ...string) string {
 	t.Helper()
-	natstest.Slow(t)
+	natstest.Gate(t)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if path, ok := r.built[name]; ok {
