@@ -9,7 +9,7 @@ package level
 
 const (
 	// Build is the highest level that this build supports.
-	Build = 5
+	Build = 6
 	// First is the level of processes and records that do not state one: those of release 0.1.0.
 	First = 1
 	// Compatible is the lowest level that every later build must go on supporting, because members in
