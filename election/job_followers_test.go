@@ -21,7 +21,7 @@ func (m atMinute) Next(t time.Time) time.Time {
 
 // Hosts follow one job with different schedules. The schedule of the host that started last applies while that host is there.
 func TestOneScheduleApplies(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	type host struct {
 		schedule atMinute
 		from, to time.Duration // in seconds after midnight
@@ -68,7 +68,7 @@ func TestOneScheduleApplies(t *testing.T) {
 
 // The host that started last is disconnected for longer than its lease, so the other host's schedule applies meanwhile.
 func TestLastStartedHostDecidesAgainAfterAnOutage(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	for name, tt := range map[string]struct {
 		from, to time.Duration // the outage, in seconds after midnight
 		server   bool          // the server is down, instead of the host's network

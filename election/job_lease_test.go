@@ -32,7 +32,7 @@ func sleepingJob(d time.Duration, begun *int) func(context.Context, *election.Te
 // renewals. The job must keep running, and the waiting host must not start it. The fabric allows only short
 // leases, and its member never sees the guests.
 func TestJobOutlastsAnOutage(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		member := join(t, s, "member")
 		var wg sync.WaitGroup
@@ -188,7 +188,7 @@ func TestDone(t *testing.T) {
 // The only host is disconnected during a run that an operator has requested. The request must not wait
 // indefinitely.
 func TestAskRunOutlivesItsHost(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		person := electionWithGrace(t, join(t, s, "person", passive), 0)
 		n, link := joinLink(t, s, "a")

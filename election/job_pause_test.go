@@ -24,7 +24,7 @@ func (h *jobHosts) resume() {
 
 // Two hosts run a job of ten seconds every minute. Each case begins while the first run is in progress.
 func TestPauseOfAScheduledJob(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	for name, tt := range map[string]struct {
 		script          func(h *jobHosts)
 		starts, results string

@@ -12,7 +12,7 @@ import (
 
 // A job is due every minute, and fails after two seconds. Each case begins when the first attempt has failed.
 func TestRetriesOfAScheduledJob(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	three := election.Config{Attempts: 3, Backoff: 5 * time.Second}
 	for name, tt := range map[string]struct {
 		cfg    election.Config
@@ -50,7 +50,7 @@ func TestRetriesOfAScheduledJob(t *testing.T) {
 
 // However the attempts of a run are interrupted, the job fails three times, and the last attempt is not retried.
 func TestCountOfFailuresSurvives(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	for name, tt := range map[string]struct {
 		fault   func(h *jobHosts)
 		results string

@@ -126,7 +126,7 @@ func TestJobEndsDuringAnOutage(t *testing.T) {
 // The server's clock showed a later year when the last jobs began, and was set back. The next job does not wait for
 // that year.
 func TestClockSetBack(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		e := electionWithGrace(t, join(t, s, "a"), 0)
 		later := func(broken int) { // broken: how often the job was interrupted
@@ -193,7 +193,7 @@ func storeJobRecord(t *testing.T, e *election.Election, record any) {
 // TestUpdatesUseUpNoAttempt: a job takes longer than the time between two updates, and each update tells its process to
 // end. The job is not given up for that, and is done when a process has the time.
 func TestUpdatesUseUpNoAttempt(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	const work = time.Minute
 	for _, job := range []string{"Once", "Each"} {
 		for _, how := range []string{"context", "Leave", "AskResign"} {

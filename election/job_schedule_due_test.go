@@ -12,7 +12,7 @@ import (
 
 // Two hosts run a job every minute. It hangs until 200 s after midnight, and is fast from then on.
 func TestTimesThatPassDuringARun(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	skip := election.Config{Overlap: election.OverlapSkip}
 	for name, tt := range map[string]struct {
 		cfg     election.Config

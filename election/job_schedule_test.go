@@ -27,7 +27,7 @@ func (d every) Next(t time.Time) time.Time {
 // TestEach: five processes follow a schedule, and each third job ends its process in the middle.
 // Every time of the schedule is done to the end once, or together with the one before it.
 func TestEach(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var mu sync.Mutex // guards the fields below
 		began, ended, running := map[time.Time]int{}, map[time.Time]int{}, 0
@@ -146,7 +146,7 @@ func (a requestingSchedule) Next(t time.Time) time.Time {
 // A term ends just after it found nothing due. When the process leads again, the job is done, and then it is
 // done in time again.
 func TestEachStaysOnScheduleAfterALostTerm(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const minute = time.Minute
 		a, b := electionWithGrace(t, join(t, s, "a"), 0), electionWithPriority(t, join(t, s, "b"), 1, true)
@@ -175,7 +175,7 @@ func TestEachStaysOnScheduleAfterALostTerm(t *testing.T) {
 // Three processes follow a schedule. One of them leads when the schedule begins, and then only those that do the job
 // lead, however rare it is: each term is a line of the history.
 func TestEachLeadsOnlyForItsRuns(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		ctx, cancel := context.WithTimeout(t.Context(), 23*time.Minute)
 		defer cancel()

@@ -176,7 +176,7 @@ func TestOutageExpelsNobodyWhoIsLate(t *testing.T) {
 // The server is frozen, and then does what it was sent meanwhile. The coordinator
 // has a longer lease than the others, so it notices later than theirs run out.
 func TestFrozenServerExpelsNobody(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var nodes []*fabric.Node
 		var links []*natstest.Link

@@ -89,7 +89,7 @@ func TestManyJoinsArePending(t *testing.T) {
 // holds as many as fit, and the others are told why they do not get in. When the
 // flood is over there is room again.
 func TestTooManyMembers(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, b := joinTwo(t, s)
 		nc := s.Connect()

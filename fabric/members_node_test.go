@@ -139,7 +139,7 @@ func follow(n *fabric.Node, pause time.Duration) *changeReplica {
 // Members come, go, crash, come back, change their meta and are cut off, and the server restarts. Even if a
 // reader of Changes has missed something, it ends with the members of the view, and all views are the same.
 func TestChangesAddUpToTheView(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {

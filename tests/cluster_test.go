@@ -173,7 +173,7 @@ func (cr *clusterWorkload) finish() {
 
 // TestServersKilled kills each server of a cluster in turn, under load.
 func TestServersKilled(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	t.Parallel()
 	c := natstest.StartProcesses(t, 3)
 	cr := newClusterWorkload(t, c)

@@ -100,7 +100,7 @@ var snippetImports = map[string]string{
 // TestCodeCompiles compiles the Go blocks of the documents. Functions that a block calls and
 // does not define, and variables that it does not use, are the reader's.
 func TestCodeCompiles(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	t.Parallel()
 	dir := t.TempDir()
 	var names []string

@@ -36,7 +36,7 @@ func systemOf(t testing.TB, srv *embedded.Server) *nats.Conn {
 // TestKilledProcessIsSeenAtOnce kills the members of an embedded server one by one. The other members must
 // get their indices long before the lease expires. A member that is only paused keeps its indices.
 func TestKilledProcessIsSeenAtOnce(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	t.Parallel()
 	srv := startEmbedded(t)
 	const lease = 40 * time.Second

@@ -169,7 +169,7 @@ func commandLines(doc, quoted string) (lines []string) {
 // TestCommandsExist checks that every use of fabric-node in a document names a
 // command and flags that the program's help knows.
 func TestCommandsExist(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	t.Parallel()
 	bin := fabricNode(t)
 	help, global := map[string]string{}, run(t, bin, "--help")

@@ -33,7 +33,7 @@ const (
 // order and intact, and neither process may use more than 256 MiB. The nightly tests send 5000 messages,
 // like a disabled test of ClusterTalk.
 func TestLargeLoad(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	count := 300
 	if natstest.Night() {
 		count = 5000

@@ -146,7 +146,7 @@ func (r *leadRun) check(gap bool) {
 
 // A leader is killed, and its command with it.
 func TestLeadProcessesKilled(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	t.Parallel()
 	r := newLeadRun(t, 20)
 	for r.waitAndContinue(leadTTL/2, 2*leadTTL) {
@@ -162,7 +162,7 @@ func TestLeadProcessesKilled(t *testing.T) {
 // A leader and its command are paused for between half a lease and three leases, as on a frozen host. The
 // command resumes before its supervisor can stop it, and the fence must refuse what it writes then.
 func TestLeadProcessesStopped(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	t.Parallel()
 	r := newLeadRun(t, 10)
 	for r.waitAndContinue(leadTTL/4, leadTTL) {

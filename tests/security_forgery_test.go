@@ -246,7 +246,7 @@ var jetStreamHeaderCases = []struct {
 
 // TestHeaders checks that no header on the attacker's own record affects another record.
 func TestHeaders(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	forEachLayout(t, func(t *testing.T, r *securedFabric) {
 		r.createBucket()
 		c1, m1 := r.join("c1"), r.join("m1")

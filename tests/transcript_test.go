@@ -28,7 +28,7 @@ const anyOutput = "..."
 // started still runs. A complete Go file is saved for the blocks after it, and a diff
 // block changes main.go.
 func TestTranscripts(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	t.Parallel()
 	ran := 0
 	for _, path := range documents(t) {

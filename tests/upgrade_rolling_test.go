@@ -84,7 +84,7 @@ func (r *rollout) awaitConnected() {
 // TestRollingUpdate updates half of the members, goes back, and updates them all, while they
 // send each other messages of mode Reliable, lead and hold indices.
 func TestRollingUpdate(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	t.Parallel()
 	r := newRollout(t, 10*time.Second, oldestRelease, previousRelease, olderRelease, previousRelease)
 	for _, pid := range r.pids[:2] {

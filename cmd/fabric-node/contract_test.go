@@ -224,7 +224,7 @@ var situations = []situation{
 
 // TestCommandContract checks every wrapper in every situation, with real processes. The rules are those of docs/commands.md.
 func TestCommandContract(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	t.Parallel()
 	server := natstest.Start(t)
 	// The cells mostly wait for leases, so many more run at a time than t.Parallel would allow.

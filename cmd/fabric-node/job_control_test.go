@@ -41,7 +41,7 @@ func TestJobPauseAndResume(t *testing.T) {
 }
 
 func TestJobRetries(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	t.Parallel()
 	s := natstest.Start(t)
 	shop := inShop(t, s.URL())
@@ -58,7 +58,7 @@ func TestJobRetries(t *testing.T) {
 }
 
 func TestCronSkipsOverlapsAndRetries(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	t.Parallel()
 	s := natstest.Start(t)
 	command(t, "cron", "-k", "shop", "-s", s.URL(), "--overlap", "skip", "--attempts", "2", "--backoff", "10ms", "@every 3s", "sync",

@@ -17,7 +17,7 @@ const canary = "canary7xq"
 // The program never shows a secret, in whatever way it got it. This holds for each command that fails, each
 // kind of server and each output format.
 func TestSecretsAreNotPrinted(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	locked := natsServer(t, &server.Options{JetStream: true, Username: "u", Password: "right"})
 
 	// Each way has arguments and variables. ADDR is the server's address.
