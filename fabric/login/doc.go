@@ -14,8 +14,8 @@
 // The same names with FABRIC_CONTROL_ instead of NATS_ apply to [fabric.Config].Control.
 //
 // If none of these has credentials, Find looks for those of a server on this machine that the same user has
-// started with "fabric-node server", or saved with [Save]. That needs no settings. Other users need a
-// context or a credentials file.
+// started with "fabric-node server", or saved with [Save]. That needs no settings. Root also finds
+// those of fabric-server.service. Other users need a context or a credentials file.
 //
 // # Environment
 //

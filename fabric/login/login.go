@@ -132,13 +132,18 @@ func controlOptions(base settings, urls string) ([]nats.Option, error) {
 func applySavedLogin(list string, o *nats.Options) error {
 	path := savedLoginForAll(list)
 	if path == "" {
-		return nil
+		return applySystemLogin(systemCacheDir, list, o)
 	}
 	own, err := readContextFile(path)
 	if err != nil {
 		return err
 	}
-	options, err := own.options()
+	return own.apply(o)
+}
+
+// apply sets the options of a connection from s.
+func (s settings) apply(o *nats.Options) error {
+	options, err := s.options()
 	for _, option := range options {
 		err = cmp.Or(err, option(o))
 	}

@@ -116,9 +116,9 @@ func savedLoginForAll(list string) (path string) {
 	return path
 }
 
-// savedLoginFor returns the path of the login that Save has written for a server, or "". Only a loopback
-// address without credentials can have one. A file that other users could have written or read is ignored.
-func savedLoginFor(server string) string {
+// loopbackLoginFile returns the name of the file with a server's login, or "". Only a loopback
+// address without credentials can have one.
+func loopbackLoginFile(server string) string {
 	if !strings.Contains(server, "://") {
 		server = "nats://" + server
 	}
@@ -135,6 +135,16 @@ func savedLoginFor(server string) string {
 	}
 	file, err := loginFile(net.JoinHostPort(host, port))
 	if err != nil {
+		return ""
+	}
+	return file
+}
+
+// savedLoginFor returns the path of the login that Save has written for a server, or "". A file
+// that other users could have written or read is ignored.
+func savedLoginFor(server string) string {
+	file := loopbackLoginFile(server)
+	if file == "" {
 		return ""
 	}
 	for _, dir := range loginDirs() {
