@@ -29,7 +29,7 @@ archives:
         dst: man/man1
       - src: build/completion/*
         dst: completion
-# The packages have no scripts, so installing one enables and starts nothing.
+# Installing a package creates the user "fabric". It enables and starts nothing.
 nfpms:
   - formats: [deb, rpm]
     file_name_template: "{{ .ConventionalFileName }}"
@@ -42,7 +42,11 @@ nfpms:
     section: admin
     priority: optional
     bindir: /usr/bin
+    scripts:
+      postinstall: deploy/systemd/postinstall.sh
     contents:
+      - {src: deploy/systemd/sysusers.conf, dst: /usr/lib/sysusers.d/fabric-node.conf}
+      - {src: deploy/systemd/tmpfiles.conf, dst: /usr/lib/tmpfiles.d/fabric-node.conf}
       - {src: deploy/systemd/*.service, dst: /usr/lib/systemd/system}
       - {dst: /etc/fabric, type: dir}
       - {src: build/man1/*, dst: /usr/share/man/man1}

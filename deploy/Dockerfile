@@ -9,9 +9,12 @@ COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
 RUN CGO_ENABLED=0 go build -trimpath -ldflags="-s -w" -o /fabric-node ./cmd/fabric-node
+RUN mkdir /store
 
 FROM gcr.io/distroless/static-debian12:nonroot
 COPY --from=build /fabric-node /usr/local/bin/fabric-node
+# A new volume gets the owner of the directory on which it is mounted, so "server --store /var/lib/fabric" can write to it.
+COPY --from=build --chown=65532:65532 /store /var/lib/fabric
 USER 65532:65532
 EXPOSE 8223
 # A process that was started with --http 127.0.0.1:8223 must respond there. Any other is healthy while it runs.

@@ -21,7 +21,7 @@ func TestUnitsPassSystemdAnalyze(t *testing.T) {
 	analyze := natstest.Program(t, "systemd-analyze", "install systemd")
 	dir, args := t.TempDir(), []string{"verify", "--man=no", "--recursive-errors=no"}
 	program := natstest.Must(exec.LookPath("fabric-node"))(t)
-	for _, path := range natstest.Must(filepath.Glob(filepath.Join(deployDir, "systemd", "*")))(t) {
+	for _, path := range natstest.Must(filepath.Glob(filepath.Join(deployDir, "systemd", "*.service")))(t) {
 		// systemd looks for a program only in the system's directories.
 		text := strings.ReplaceAll(string(must(os.ReadFile(path))), "ExecStart=fabric-node", "ExecStart="+program)
 		unit := filepath.Join(dir, strings.Replace(filepath.Base(path), "@", "@billing", 1))
@@ -37,6 +37,19 @@ func TestUnitsPassSystemdAnalyze(t *testing.T) {
 func TestUnitsRestartAfterSIGHUP(t *testing.T) {
 	for _, unit := range []string{leadUnit, cronUnit, memberUnit, webUnit} {
 		contains(t, unit, readDeployFile(t, unit), "\nRestart=always\n")
+	}
+}
+
+// These defaults of systemd do not suit a user's program. TestSystemdHosts checks the effects.
+func TestTemplatesOverrideDefaultsOfSystemd(t *testing.T) {
+	for _, unit := range []string{leadUnit, cronUnit} {
+		text := readDeployFile(t, unit)
+		for _, setting := range []string{"OOMPolicy=continue", "User=root", "SyslogIdentifier=%i"} {
+			contains(t, unit, text, "\n"+setting+"\n")
+		}
+		if strings.Contains(text, "RestartPreventExitStatus") {
+			t.Errorf("%s excludes exit codes from a restart, but a crash of the Go runtime exits like a usage error", unit)
+		}
 	}
 }
 
