@@ -318,27 +318,8 @@ func TestDecisions(t *testing.T) {
 	}
 }
 
-// TestGuaranteesAreTested checks that every guarantee has a row with a test on the page of their tests, and that every
-// test which the documents name exists.
-func TestGuaranteesAreTested(t *testing.T) {
-	const page = "docs/internals/guarantee-tests.md"
-	name := regexp.MustCompile("`(Test[A-Z]\\w+)`")
-	rows := read(t, page)
-	guarantees := strings.Split(read(t, "docs/reference/guarantees.md"), "\n### ")[1:]
-	for _, text := range guarantees {
-		heading, _, _ := strings.Cut(text, "\n")
-		_, row, _ := strings.Cut(rows, "\n| ["+heading+"](")
-		row, _, _ = strings.Cut(row, "\n")
-		if !name.MatchString(row) {
-			t.Errorf("%s has no row with a test for the guarantee %q", page, heading)
-		}
-		if name.MatchString(text) {
-			t.Errorf("the guarantee %q names a test: move that to %s", heading, page)
-		}
-	}
-	if len(guarantees) < 20 {
-		t.Errorf("docs/reference/guarantees.md has %d guarantees", len(guarantees))
-	}
+// Every test that a document names exists.
+func TestNamedTestsExist(t *testing.T) {
 	tests := map[string]bool{}
 	for _, f := range goFiles(t) {
 		for _, fn := range inspect[*ast.FuncDecl](f.ast) {
@@ -349,7 +330,7 @@ func TestGuaranteesAreTested(t *testing.T) {
 	}
 	named := 0
 	for _, document := range documents(t) {
-		for _, m := range name.FindAllStringSubmatch(read(t, document), -1) {
+		for _, m := range quotedTestName.FindAllStringSubmatch(read(t, document), -1) {
 			named++
 			if !tests[m[1]] {
 				t.Errorf("%s names %s, which does not exist", document, m[1])

@@ -222,9 +222,18 @@ func allowedLockPairs(t *testing.T, order string, known []string) map[string]boo
 }
 
 // lockOrderTests selects tests of package fabric that together take nearly all locks.
-const lockOrderTests = "ReliableFaults|ReliableGone|ReliableEveryone|LargeStalls|LargeMemory|LargeGivenUpWithoutRoom|" +
-	"Stream|StreamEnds|StreamTaken|MailFrame|MailFrameFull|MailFrameCrashesReceivers|MailAfterCrash|" +
-	"ServeFull|ServeError|Topic|Gather|GatherFull|Anycast|Offline|OfflineOrder|GatheredOrder"
+const lockOrderTests = "ReliableFaults|ReliableGone|LargeStalls|LargeMemory|LargeGivenUpWithoutRoom|" +
+	"Stream|StreamEnds|StreamReaderStopped|MailFrame|MailFrameFull|MailFrameCrashesReceivers|MailAfterCrash|" +
+	"ServeFull|ServeError|Topic|Gather|GatherFull|Anycast|Offline|OfflineOrder|BatchedRequestsKeepTheirOrder"
+
+func TestLockOrderTestsExist(t *testing.T) {
+	functions := testFunctions(t)["fabric"]
+	for name := range strings.SplitSeq(lockOrderTests, "|") {
+		if functions["Test"+name] == nil {
+			t.Errorf("lockOrderTests names Test%s, which package fabric does not have", name)
+		}
+	}
+}
 
 // TestLocksAreTakenInOrder: while messages of each kind are sent, no goroutine takes locks in another order than the one
 // that is documented in fabric/transport.go.

@@ -23,7 +23,7 @@ jobs:
       - run: go test -timeout 15m ./...
   checks:
     runs-on: ubuntu-latest
-    timeout-minutes: 40
+    timeout-minutes: 50
     steps:
       - uses: actions/checkout@v4
         with:

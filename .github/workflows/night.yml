@@ -16,7 +16,13 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version: "1.26"
-      - run: sudo apt-get update && sudo apt-get install -y etcd-server prometheus strace # prometheus has promtool
+      - run: sudo apt-get update && sudo apt-get install -y etcd-server prometheus strace groff debootstrap systemd-container # prometheus has promtool
+      - uses: mamba-org/setup-micromamba@v2
+      - name: install the programs without which tests are skipped
+        run: |
+          micromamba create -y -p "$RUNNER_TEMP/tools" -c conda-forge kubernetes-server kubernetes-client etcd goreleaser
+          GOBIN=$RUNNER_TEMP/tools/bin go install "$(grep -o 'golang.org/x/exp/cmd/apidiff@[^ ]*' CONTRIBUTING.md)"
+          echo "$RUNNER_TEMP/tools/bin" >>"$GITHUB_PATH"
       - name: take the earlier reports
         run: |
           if git fetch origin night:night; then
