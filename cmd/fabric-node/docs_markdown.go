@@ -22,7 +22,7 @@ func writeMarkdown(root *cobra.Command, dir string) error {
 
 // markdownReference returns the help of all commands as one page.
 func markdownReference(root *cobra.Command) string {
-	w := &markdownWriter{}
+	w := &markdownWriter{describedAt: map[string]*cobra.Command{}}
 	w.block("# Command line reference")
 	w.block("<!-- Generated from the help texts. Do not edit; run: " + regenerateReference + " -->")
 	w.description(root.Long)
@@ -33,7 +33,7 @@ func markdownReference(root *cobra.Command) string {
 	}
 	for _, g := range cli.FlagGroups(root) {
 		w.block("## " + g.Heading)
-		w.flagTable("Flag", g)
+		w.flagTable(root, "Flag", g)
 	}
 	for _, cmd := range root.Commands() {
 		switch {
@@ -51,7 +51,10 @@ func markdownReference(root *cobra.Command) string {
 	return strings.TrimSuffix(w.String(), "\n")
 }
 
-type markdownWriter struct{ strings.Builder }
+type markdownWriter struct {
+	strings.Builder
+	describedAt map[string]*cobra.Command // by row of a flag table: the first command with that row
+}
 
 func (w *markdownWriter) block(text string) { w.WriteString(text + "\n\n") }
 
@@ -80,7 +83,7 @@ func (w *markdownWriter) command(cmd *cobra.Command, heading string) {
 		w.block("Alias: `" + strings.Join(cmd.Aliases, "`, `") + "`")
 	}
 	for _, g := range cli.FlagGroups(cmd) {
-		w.flagTable(g.Heading, g)
+		w.flagTable(cmd, g.Heading, g)
 	}
 	if cmd.HasAvailableSubCommands() {
 		w.commandTable("Command", cmd, "")
@@ -116,11 +119,31 @@ func (w *markdownWriter) commandTable(heading string, parent *cobra.Command, gro
 	w.WriteString("\n")
 }
 
-func (w *markdownWriter) flagTable(heading string, g cli.FlagGroup) {
+// flagTable describes the flags of a group. Flags that an earlier command has with the same
+// description share one row, which links to that command.
+func (w *markdownWriter) flagTable(cmd *cobra.Command, heading string, g cli.FlagGroup) {
 	fmt.Fprintf(w, "| %s | Description |\n|---|---|\n", heading)
+
+	var earlier []*cobra.Command
+	shared := map[*cobra.Command][]string{}
 	for _, f := range g.Flags {
 		syntax, description := cli.DescribeFlag(f)
-		fmt.Fprintf(w, "| `%s` | %s |\n", strings.ReplaceAll(syntax, "|", `\|`), markdownText(description))
+		row := fmt.Sprintf("| `%s` | %s |\n", strings.ReplaceAll(syntax, "|", `\|`), markdownText(description))
+		first := w.describedAt[row]
+		if first == nil || !first.HasParent() { // the root has no section to link to
+			w.describedAt[row] = cmd
+			w.WriteString(row)
+			continue
+		}
+		if shared[first] == nil {
+			earlier = append(earlier, first)
+		}
+		shared[first] = append(shared[first], "`--"+f.Name+"`")
+	}
+
+	for _, first := range earlier {
+		name := strings.TrimPrefix(first.CommandPath(), cmd.Root().Name()+" ")
+		fmt.Fprintf(w, "| %s | as for [`%s`](#%s) |\n", strings.Join(shared[first], ", "), name, manName(first))
 	}
 	w.WriteString("\n")
 }
