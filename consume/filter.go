@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// MaxPartitions is the most partitions that a partitioned stream can have. Each has a stored cursor, and one member may
-	// need a filter for all of them.
+	// MaxPartitions is the most partitions that a partitioned stream can have: 1,024. Each has a
+	// stored cursor, and one member may need a filter for all of them.
 	MaxPartitions = consumerecord.MaxPartitions
 	// MaxSubjects is the most filters in Config.Subjects.
 	MaxSubjects = 16

@@ -11,7 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/names"
 )
 
-// MaxState is the largest value that [Term.Put] accepts, in bytes.
+// MaxState is the largest value that [Term.Put] accepts, in bytes: 64 KiB.
 const MaxState = lease.MaxEntry
 
 // Put stores a small value, such as a cursor or a checkpoint, under key for this leader and later ones. The

@@ -32,8 +32,9 @@ const (
 // Limits of [Config].
 const (
 	MinLease = time.Second
+	// MaxLease is the longest Lease: ten minutes.
 	MaxLease = kv.MaxLease
-	// MaxMeta is the maximum total size of the keys and values in one member's Meta, in bytes.
+	// MaxMeta is the maximum total size of the keys and values in one member's Meta: 512 bytes.
 	MaxMeta = lease.MaxMeta
 )
 

@@ -12,8 +12,8 @@
 //	return node.Broadcast(ctx, []byte("hello"))
 //
 // login.Find, from package fabric/login, finds that server and its credentials, or the ones that the
-// environment names. Leader election and work sharing use the same node: see the packages election, balance
-// and consume. The examples directory has complete programs.
+// environment names. Leader election, locks and work sharing use the same node: see the packages
+// election, lock, balance and consume. The examples directory has complete programs.
 //
 // # Where to start
 //

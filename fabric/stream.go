@@ -13,7 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// MaxStreams is the number of byte streams that a node can have open to one process.
+// MaxStreams is the number of byte streams that a node can have open to one process: 4,096.
 const MaxStreams = wire.MaxStreamsPerPeer
 
 // An OutStream is the writing end of a byte stream to another process. Only AwaitAccept and Acknowledged are safe for
