@@ -15,6 +15,8 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/errno"
 )
 
 // readyPollInterval is how often a starting server is checked for readiness.
@@ -202,7 +204,7 @@ func (i *instance) awaitReady(ctx context.Context) error {
 
 // startError wraps the server's fatal error in the error of its category.
 func startError(err error) error {
-	if errors.Is(err, syscall.EADDRINUSE) {
+	if errno.Is(err, syscall.EADDRINUSE) {
 		return fmt.Errorf("%w: %w", ErrAddrInUse, err)
 	}
 	return fmt.Errorf("%w: %w", ErrStart, err)

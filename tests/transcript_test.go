@@ -72,7 +72,8 @@ const prompt = "\x01ready"
 
 func openShellSession(t *testing.T) *shellSession {
 	s := &shellSession{t: t, dir: t.TempDir(), port: strconv.Itoa(must(natstest.FreePort())), lines: make(chan string)}
-	s.local = strings.NewReplacer(s.dir, "~", " on "+must(os.Hostname())+" ", " on laptop ")
+	macCache := filepath.Join(s.dir, "Library", "Caches") // macOS ignores XDG_CACHE_HOME
+	s.local = strings.NewReplacer(macCache, "~/.cache", s.dir, "~", " on "+must(os.Hostname())+" ", " on laptop ")
 	bin := filepath.Join(s.dir, "bin")
 	server := filepath.Join(bin, "real-nats-server")
 	run(t, "go", "build", "-o", server, "github.com/nats-io/nats-server/v2")

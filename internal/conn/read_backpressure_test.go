@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/internal/errno"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -56,7 +57,7 @@ func TestGivenUpConnectionSendsNoMore(t *testing.T) {
 	c.Close()
 	natstest.Check(t, server.SetReadDeadline(time.Now().Add(10*time.Second)))
 	got, err := io.Copy(io.Discard, server)
-	if !errors.Is(err, syscall.ECONNRESET) || got >= int64(sent) {
+	if !errno.Is(err, syscall.ECONNRESET) || got >= int64(sent) {
 		t.Errorf("the server got %d of %d bytes, and then %v; want fewer, and a reset", got, sent, err)
 	}
 }

@@ -1,13 +1,14 @@
 package natstest
 
 import (
-	"errors"
 	"math/rand/v2"
 	"net"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/errno"
 )
 
 // proxyWindow limits the bytes that one direction of a connection buffers. Beyond it the sender blocks, as
@@ -200,7 +201,7 @@ func (p *Proxy) fill(w *proxyQueue, direction int, from *net.TCPConn) {
 		}
 		w.chunks = append(w.chunks, chunk{buf[:n], due})
 		w.size += n
-		if errors.Is(err, syscall.ECONNRESET) && p.held[direction] {
+		if errno.Is(err, syscall.ECONNRESET) && p.held[direction] {
 			w.chunks, w.size = nil, 0 // these bytes had not left the sender's system, which has forgotten them
 		}
 		w.ended = err != nil
