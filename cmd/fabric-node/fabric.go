@@ -31,14 +31,15 @@ join.`,
   fabric-node fabric edit -k shop --history-size 256`,
 		Args: cli.Exactly(0, 0, ""),
 		RunE: a.OneShot(func(ctx context.Context, _ []string) error {
-			if f.replicas == 0 && f.lease == 0 && f.level == 0 && !f.history && f.historyMiB == 0 {
-				return exit.Usagef("nothing to change: use --replicas, --lease, --level, --history or --history-size")
+			if f.replicas == 0 && f.lease == 0 && f.level == 0 && !f.history && f.historyMiB == 0 && f.bucketBytes == 0 {
+				return exit.Usagef("nothing to change: use --replicas, --lease, --level, --bucket-bytes, --history or --history-size")
 			}
 			return repair(ctx, a, f)
 		}),
 	}
 	f.bindDryRun(cmd.Flags())
 	f.bindSettings(cmd.Flags())
+	cmd.Flags().Int64Var(&f.bucketBytes, "bucket-bytes", 0, "raise the bucket's size limit to `N` bytes")
 	return cmd
 }
 
@@ -51,13 +52,20 @@ func newFabricRepair(a *cli.App) *cobra.Command {
 and correct them. Members may keep running. The user needs the permissions of an admin.
 
 Use --mail if doctor advises it. The command then waits up to --timeout until all durable
-messages have been handled.`,
+messages have been handled.
+
+Use --min-token after a restore that no process has survived, because fencing tokens would
+repeat. Give it the highest token that your databases and other resources have seen, and
+start the services only after it has succeeded. It can skip up to ten million tokens, and
+ends all terms, shares and locks. If it is interrupted, run it again.`,
 		Example: `  fabric-node fabric repair -k shop --dry-run
-  fabric-node fabric repair -k shop --mail --timeout 10m`,
+  fabric-node fabric repair -k shop --mail --timeout 10m
+  fabric-node fabric repair -k shop --min-token 1798371400052113`,
 		Args: cli.Exactly(0, 0, ""),
 		RunE: a.OneShot(func(ctx context.Context, _ []string) error { return repair(ctx, a, f) }),
 	}
 	f.bindDryRun(cmd.Flags())
 	f.bindMail(cmd.Flags())
+	cmd.Flags().Uint64Var(&f.minToken, "min-token", 0, "after a restore, make all new fencing tokens higher than `N`")
 	return cmd
 }

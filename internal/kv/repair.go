@@ -34,11 +34,22 @@ func (b *Bucket) Repair(ctx context.Context, replicas int, dry bool) ([]*ConfigE
 		return found, nil
 	}
 	if len(found) > 0 {
-		if err := b.updateSettings(ctx, replicas, found); err != nil {
+		if err := b.updateSettings(ctx, b.streamConfig(replicas, time.Now()), found); err != nil {
 			return found, err
 		}
 	}
 	return found, b.awaitReplicas(ctx) // even without differences, because an earlier Repair may have added replicas
+}
+
+// SetMaxBytes sets the bucket's size limit. If the account or the servers do not allow that size,
+// the error is a [*RefusedError].
+func (b *Bucket) SetMaxBytes(ctx context.Context, bytes int64) error {
+	cfg := jetstream.StreamConfig{MaxBytes: bytes}
+	err := b.updateSettings(ctx, cfg, []*ConfigError{{Field: "max_bytes"}})
+	if e := apiErrorOf(err); e != nil && e.exceededLimit(cfg) != "" {
+		return &RefusedError{Limit: e.exceededLimit(cfg), err: err}
+	}
+	return err
 }
 
 // ReadMaxLease returns the longest lease that the bucket allows, or 0 if nobody has opened it.
@@ -51,16 +62,16 @@ func (b *Bucket) ReadMaxLease(ctx context.Context) (time.Duration, error) {
 	return r.lease(), nil
 }
 
-// updateSettings sends the existing configuration with the fabric's setting in each field that differs. It
+// updateSettings sends the existing configuration with the setting of cfg in each field that differs. It
 // edits the JSON, so that settings unknown to this release are kept.
-func (b *Bucket) updateSettings(ctx context.Context, replicas int, found []*ConfigError) error {
+func (b *Bucket) updateSettings(ctx context.Context, cfg jetstream.StreamConfig, found []*ConfigError) error {
 	var have struct {
 		Config map[string]json.RawMessage `json:"config"`
 	}
 	if err := b.callAPI(ctx, verbInfo+b.stream(), "", &have); err != nil {
 		return fmt.Errorf("bucket %s: %w", b.cfg.Name, err)
 	}
-	want, err := json.Marshal(b.streamConfig(replicas, time.Now()))
+	want, err := json.Marshal(cfg)
 	if err != nil {
 		return err
 	}
