@@ -33,7 +33,7 @@ var stallCauses = map[kv.Trouble]stallCause{
 	kv.Denied: {CodeNATSWriteDenied, "NATS does not accept writes: the members lack permission",
 		"restore the members' permissions: fabric-node permissions --help"},
 	kv.Unserved: {CodeNATSNoQuorum, "NATS has no quorum, so the bucket has no leader",
-		"start the servers that are down, because JetStream needs a majority"},
+		"start the servers that are down, because the bucket needs a majority of its replicas"},
 }
 
 // stallConsequences are the problems that follow from a stall although they name no failed member.
@@ -152,7 +152,7 @@ func (f *Fabric) Causes() iter.Seq2[Problem, []Problem] {
 	}
 }
 
-// Objects returns the name of the election, job, group or member that the problem is about. A problem that stands for
+// Objects returns the name of the election, job, group, member or server that the problem is about. A problem that stands for
 // several similar ones has a name for each, and one that concerns the whole fabric has none.
 func (p Problem) Objects() []string {
 	if p.object() == "" {
@@ -162,7 +162,7 @@ func (p Problem) Objects() []string {
 }
 
 // object prefers the election, group or lock to the member, because a problem can move from member to member.
-func (p Problem) object() string { return cmp.Or(p.Election, p.Group, p.Lock, string(p.PID)) }
+func (p Problem) object() string { return cmp.Or(p.Election, p.Group, p.Lock, string(p.PID), p.Server) }
 
 // bySeverity sorts critical problems before warnings.
 func bySeverity(a, b Problem) int { return strings.Compare(string(a.Severity), string(b.Severity)) }
@@ -173,7 +173,7 @@ func mergeSimilar(problems []Problem) []Problem {
 	about, objects := map[string][]string{}, map[string][]string{}
 	for _, p := range problems {
 		objects[p.template] = append(objects[p.template], p.object())
-		about[p.template] = append(about[p.template], cmp.Or(p.Lock, string(p.PID), p.Election, p.Group))
+		about[p.template] = append(about[p.template], cmp.Or(p.Lock, string(p.PID), p.Election, p.Group, p.Server))
 	}
 	told := map[string]bool{}
 	problems = slices.DeleteFunc(problems, func(p Problem) bool {

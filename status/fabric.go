@@ -278,6 +278,8 @@ type Problem struct {
 	Election string     `json:"election,omitempty"`
 	Group    string     `json:"group,omitempty"`
 	Lock     string     `json:"lock,omitempty"` // any text; do not trust it as markup
+	// Server names the NATS server that the problem is about, if any.
+	Server string `json:"server,omitempty"`
 	// Also names further members, elections, groups or locks with the same problem, if there are too many to list
 	// separately.
 	Also []string `json:"also,omitempty"`

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/mail"
 	"github.com/natsfabric/natsfabric/internal/names"
@@ -14,6 +16,7 @@ import (
 
 // mailCounts describes the durable messages of a fabric.
 type mailCounts struct {
+	streams        []*jetstream.StreamInfo
 	owners         []string
 	waiting        map[string]int // by receiver
 	dead           int
@@ -26,6 +29,7 @@ type mailCounts struct {
 // common case.
 func (r *reader) readMail(ctx context.Context) (l mailCounts) {
 	streams, err := r.mailStore.Streams(ctx)
+	l.streams = streams
 	if err != nil || len(streams) == 0 {
 		l.err = err
 		return l

@@ -68,6 +68,7 @@ func (r *reader) read(ctx context.Context, rosters func(context.Context, *snapsh
 	if err := cmp.Or(vitals(ctx, f), r.diagnoseFailed(ctx, f)); err != nil {
 		f.Unread = append(f.Unread, Unread{"vitals", err.Error()})
 	}
+	f.checkStorage(s.bucketInfo, counts.streams)
 	f.findProblems()
 	return f, nil
 }
@@ -153,6 +154,7 @@ func (r *reader) readClock(ctx context.Context, s *snapshot) error {
 	info, _, err := r.bucket.Inspect(ctx)
 	if err == nil {
 		s.now, s.written = info.TimeStamp, info.State.LastTime
+		s.bucketInfo = info
 		r.roundTrip.Store(int64(time.Since(sent)))
 	}
 	return err

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
@@ -34,6 +36,8 @@ type snapshot struct {
 	claims, sessions  map[string]kv.Entry
 	coordinatedGroups map[string]bool // the keys of the group coordinator claims that a listed member holds
 	inGroup           map[string]bool // the member records of groups without a coordinator, by key; false if the member has left
+
+	bucketInfo *jetstream.StreamInfo // nil in a past snapshot, or if there is no bucket
 
 	// The fields below are derived from those above.
 	members          *roster.View

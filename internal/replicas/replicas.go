@@ -1,0 +1,99 @@
+// Package replicas counts the members of a JetStream Raft group that are in contact with its
+// leader. It uses only what the leader reports, so for a stream it needs no system account.
+//
+// Neither flag of [jetstream.PeerInfo] gives that count. Current is false for a healthy replica
+// while a write is in flight, and Offline is set only minutes after a server has crashed.
+package replicas
+
+import (
+	"math"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+// contactTimeout is how long a replica may be silent. It replies to a heartbeat every second.
+const contactTimeout = 5 * time.Second
+
+// unknownSilence is the Silence of a replica whose last reply is not known. It exceeds any limit.
+const unknownSilence time.Duration = math.MaxInt64
+
+// Contact describes the replicas of one stream, or the voters of a cluster.
+type Contact struct {
+	Want       int      // how many there should be
+	InContact  int      // including the leader
+	Absent     []Absent // in the order of their servers' names
+	Unassigned int      // how many have no server, as after the removal of one
+}
+
+// An Absent replica has a server, which is not in contact with the leader.
+type Absent struct {
+	Server  string        // safe to print
+	Silence time.Duration // how long it has not replied
+}
+
+// IsAbsent reports whether server has a replica that is not in contact.
+func (c Contact) IsAbsent(server string) bool {
+	return slices.ContainsFunc(c.Absent, func(a Absent) bool { return a.Server == server })
+}
+
+// OfStream counts the replicas of a stream.
+func OfStream(info *jetstream.StreamInfo) Contact {
+	return Count(info.Cluster, info.Config.Replicas, info.TimeStamp)
+}
+
+// Count counts the members of a group that should have want of them. now is the time of the
+// report, on its server's clock. Without a leader there are no heartbeats, so only the servers that
+// are known to be offline count as absent.
+func Count(group *jetstream.ClusterInfo, want int, now time.Time) Contact {
+	if group == nil { // a standalone server
+		return Contact{Want: 1, InContact: 1}
+	}
+
+	c := Contact{Want: want}
+	hasLeader := group.Leader != ""
+	for _, peer := range group.Replicas {
+		silence := silenceOf(peer, group.LeaderSince, now)
+		if peer.Offline || hasLeader && silence > contactTimeout {
+			c.Absent = append(c.Absent, Absent{printableName(peer.Name), silence})
+		} else {
+			c.InContact++
+		}
+	}
+	slices.SortFunc(c.Absent, func(a, b Absent) int { return strings.Compare(a.Server, b.Server) })
+
+	if hasLeader { // a leader does not list itself
+		c.InContact++
+		c.Unassigned = max(want-c.InContact-len(c.Absent), 0)
+	}
+	return c
+}
+
+// silenceOf returns how long peer has not replied. Its field Active is 0 if it has never replied to
+// this leader.
+func silenceOf(peer *jetstream.PeerInfo, leaderSince *time.Time, now time.Time) time.Duration {
+	switch {
+	case peer.Active > 0 || peer.Current:
+		return peer.Active
+	case leaderSince != nil:
+		return now.Sub(*leaderSince)
+	}
+	return unknownSilence
+}
+
+// printableName returns a server's name without control characters. Servers forget an absent peer's
+// name when they restart, and then report a sentence with its ID, of which this returns "peer ID".
+func printableName(name string) string {
+	if _, id, ok := strings.Cut(name, "(peerID: "); ok {
+		name = "peer " + strings.TrimSuffix(id, ")")
+	}
+	return strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return unicode.ReplacementChar
+		}
+		return r
+	}, name)
+}
