@@ -35,7 +35,7 @@ func readShop(t *testing.T, s *natstest.Server) *status.Fabric {
 }
 
 func TestDeletedNamesStayDeletedAfterAServerCrash(t *testing.T) {
-	natstest.Slow(t)
+	natstest.Gate(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		ctx, node := t.Context(), joinForHours(t, s, "a")
 		bare, job := natstest.Must(election.New(node, election.Config{Name: "bare"}))(t), natstest.Must(election.New(node, election.Config{Name: "job"}))(t)
