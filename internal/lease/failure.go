@@ -41,7 +41,8 @@ func truncateText(text string, limit int) string {
 
 // moreFields is the content of SessionRecord.More.
 type moreFields struct {
-	Failure *Failure `json:"failure,omitempty"`
+	Failure        *Failure `json:"failure,omitempty"`
+	AbandonedConns uint64   `json:"abandoned_conns,omitempty"` // see Session.ReportAbandonedConn
 }
 
 // FailureIn returns the failure in the field More of a session or of a member in a view, or nil.
@@ -53,12 +54,17 @@ func FailureIn(more json.RawMessage) *Failure {
 	return fields.Failure
 }
 
-// encodeMore returns SessionRecord.More for f. It shortens the text to fit, because readers refuse a session with a
-// longer field.
-func encodeMore(f Failure) json.RawMessage {
+// encodeMore returns SessionRecord.More. It shortens the text of the failure to fit, because
+// readers refuse a session with a longer field.
+func encodeMore(fields moreFields) json.RawMessage {
+	if fields == (moreFields{}) {
+		return nil
+	}
+
+	f := fields.Failure
 	for {
-		more := encode(moreFields{&f})
-		if len(more) <= maxMore || f.Text == "" {
+		more := encode(fields)
+		if len(more) <= maxMore || f == nil || f.Text == "" {
 			return more
 		}
 		f.Text = truncateText(f.Text, len(f.Text)-1)

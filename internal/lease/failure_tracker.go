@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
 	"sync"
@@ -113,14 +112,14 @@ func (l *failureList) leaveFailure() *Failure {
 	return l.onLeave
 }
 
-// more returns SessionRecord.More. It has room for one failure, which is the oldest.
-func (l *failureList) more() json.RawMessage {
+// oldest returns the failure for SessionRecord.More, which has room for one, or nil.
+func (l *failureList) oldest() *Failure {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.failing) == 0 {
 		return nil
 	}
-	return encodeMore(Failure{Text: l.failing[0].text, Group: l.failing[0].group})
+	return &Failure{Text: l.failing[0].text, Group: l.failing[0].group}
 }
 
 // notReadyReason is the session's readiness check. Failures of earlier processes do not count, because this one may

@@ -1,0 +1,40 @@
+package fabric
+
+import (
+	"context"
+	"maps"
+)
+
+// SetMeta replaces the Meta that the other members see. It returns when the new one is stored.
+// Components that share a node use [Node.SetMetaKey], so that they keep each other's keys.
+func (n *Node) SetMeta(ctx context.Context, meta map[string]string) error {
+	if _, err := checkMeta(meta); err != nil {
+		return err
+	}
+	return n.editMeta(ctx, func(current map[string]string) {
+		clear(current)
+		maps.Copy(current, meta)
+	})
+}
+
+// SetMetaKey sets one key of the node's Meta, and keeps the others, even if they are being set
+// concurrently. It returns when the change is stored. If ctx ends first, the node stores the change
+// later. If the Meta would exceed [MaxMeta], nothing changes and the error is a [*ConfigError].
+func (n *Node) SetMetaKey(ctx context.Context, key, value string) error {
+	return n.editMeta(ctx, func(meta map[string]string) { meta[key] = value })
+}
+
+// DeleteMetaKey is like [Node.SetMetaKey], but removes the key. The key need not exist.
+func (n *Node) DeleteMetaKey(ctx context.Context, key string) error {
+	return n.editMeta(ctx, func(meta map[string]string) { delete(meta, key) })
+}
+
+// editMeta atomically applies edit to a copy of the node's Meta, and waits until that is stored.
+func (n *Node) editMeta(ctx context.Context, edit func(map[string]string)) error {
+	return explain(n.session.UpdateMeta(ctx, func(current map[string]string) (map[string]string, error) {
+		meta := map[string]string{}
+		maps.Copy(meta, current)
+		edit(meta)
+		return checkMeta(meta)
+	}))
+}
