@@ -29,13 +29,20 @@ var (
 // It wraps [ErrLost].
 type lapseError struct {
 	renewErr error // why the last renewal failed; nil if that is not known
+	// clockStep is how much of the lease a step of the wall clock has used up; 0 if next to nothing.
+	clockStep time.Duration
 }
 
 func (e *lapseError) Error() string {
-	if e.renewErr == nil {
-		return ErrLost.Error()
+	text := ErrLost.Error()
+	if e.clockStep > 0 {
+		text += fmt.Sprintf(": this host's clock stepped forward by %v, or the host was suspended "+
+			"(correct clocks gradually, or use a longer lease)", e.clockStep.Round(time.Millisecond))
 	}
-	return ErrLost.Error() + ": " + e.renewErr.Error()
+	if e.renewErr != nil {
+		text += ": " + e.renewErr.Error()
+	}
+	return text
 }
 
 // Unwrap omits renewErr, because callers would mistake it for the failure of their own write.

@@ -101,10 +101,14 @@ func (h *Hold) onTimer(f *deadlineTimer, grace time.Duration) {
 
 // lapseCause returns the cause for a hold that has reached its deadline.
 func (h *Hold) lapseCause() error {
+	cause := new(lapseError)
 	if why := h.renewErr.Load(); why != nil {
-		return &lapseError{*why}
+		cause.renewErr = *why
 	}
-	return &lapseError{}
+	if _, step := h.clock.measure(*h.sent.Load()); step > safetyMargin(h.lease) {
+		cause.clockStep = step
+	}
+	return cause
 }
 
 // renew extends the hold after an acknowledged renewal. sent is the time just before that renewal was sent.
