@@ -334,6 +334,9 @@ func (b *Bucket) markOpened(e Entry, r openRecord, connects uint64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.created, b.longestLease, b.level = r.Created, r.lease(), r.level()
+	if b.rolledBack {
+		b.highestAtReopen = b.highestRev
+	}
 	b.largestStep = 0 // the step into this bucket says nothing about its traffic
 	b.openRev, b.rolledBack, b.mustCheckClosed, b.checkedAtReconnect = openingRevision(e), false, false, connects
 	return nil

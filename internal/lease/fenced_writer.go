@@ -148,6 +148,7 @@ func (g *Grant) write(ctx context.Context, key string, data []byte) error {
 				maybeApplied, g.writer.outcomeUnknown = true, true
 				delete(g.writer.written, key) // the server may have a newer revision
 			case errors.Is(err, kv.ErrRefused) && g.isFenced(ctx):
+				maybeApplied = maybeApplied || errors.Is(err, kv.ErrReplaced) // a void write may be stored
 				err = fmt.Errorf("%w: %w", ErrFenced, err)
 			case !errors.Is(err, kv.ErrRefused) && !errors.Is(err, kv.ErrBusy) && !maybeApplied:
 				return err
@@ -218,6 +219,9 @@ func (g *Grant) read(ctx context.Context, key string) ([]byte, error) {
 		return nil, fmt.Errorf("%w: %s has token %d", ErrFenced, key, r.Token)
 	}
 	if known, ok := g.writer.written[key]; ok {
+		if e.Rev < known && g.c.s.b.LostSince(ctx, g.Token) {
+			return nil, fmt.Errorf("%w: %w", ErrFenced, kv.ErrReplaced)
+		}
 		if e.Rev < known {
 			return nil, fmt.Errorf("stale read of %s", key)
 		}
@@ -261,8 +265,12 @@ func (g *Grant) fenceUnknownWrites(ctx context.Context) error {
 
 // isFenced reads whether the claim has a newer record than ours. It confirms a refusal, because a deposed
 // server may refuse a write that the new stream leader accepts. Such a server shows no newer record.
+// Neither does a bucket that was lost or rolled back, which also ends the grant.
 func (g *Grant) isFenced(ctx context.Context) bool {
 	e, err := g.c.s.b.Get(ctx, g.c.key)
+	if err == nil && e.Rev <= g.writer.rev {
+		return g.c.s.b.LostSince(ctx, g.Token)
+	}
 	if err == nil && g.writer.pendingRewrite != nil { // the newer record may be our own
 		r, parseErr := ParseClaim(e)
 		return e.Rev > g.writer.rev && (parseErr != nil || r.Nonce != g.writer.pendingRewrite.Nonce)
