@@ -52,9 +52,10 @@ func (c *Challenger) awaitRenewalOrExpiry(ctx context.Context) error {
 			return ErrTaken
 		}
 	}
-	if over, err := s.IsOver(ctx, c.pid, c.inc); over || err != nil {
+	if over, err := c.readClaim(ctx); over || err != nil {
 		return err
 	}
+	c.See(e) // with the lease from the claim, if the session is missing
 	c.silenceRecord, err = s.b.WatchRecord(ctx, bucketkey.Silence(c.pid))
 	if err != nil {
 		return err
@@ -69,7 +70,11 @@ func (c *Challenger) awaitRenewalOrExpiry(ctx context.Context) error {
 
 // LongestWait returns how long it takes until every lease that is no longer renewed has expired, if it is not longer
 // than the fabric's longest lease or than this session's.
-func (s *Session) LongestWait() time.Duration { return expiryWait(max(s.b.MaxLease(), s.cfg.Lease)) }
+func (s *Session) LongestWait() time.Duration { return expiryWait(s.longestLease()) }
+
+// longestLease returns the lease to assume for a holder if no record states it. Guests may exceed
+// the fabric's longest lease, but those that compete for the same thing usually have the same one.
+func (s *Session) longestLease() time.Duration { return max(s.b.MaxLease(), s.cfg.Lease) }
 
 // GuestWait returns how much longer a guest with this session's lease may trust something that it got from a lost or
 // rolled-back bucket. Such a bucket stays closed only for the fabric's longest lease, which a guest may exceed.

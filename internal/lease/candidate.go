@@ -209,7 +209,7 @@ func (ca *candidate) deferToOthers(ctx context.Context, e kv.Entry, r ClaimRecor
 		wait = handoverWindow
 	}
 	if e.Value == nil && e.Rev > 0 { // the record was deleted, and its holder may still be working
-		mustWait, wait = true, expiryWait(ca.c.s.b.MaxLease())
+		mustWait, wait = true, ca.c.s.LongestWait()
 	}
 	if ca.policy.Delay != nil && r.To != ca.c.s.cfg.PID {
 		wait += ca.policy.Delay()

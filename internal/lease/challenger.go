@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,10 @@ type Challenger struct {
 	// incarnation, so its silence counts only from startedAt.
 	startedAt time.Time
 	silence   Silence
+	// seenLease is the longest lease that a session record of the incarnation has stated.
+	seenLease time.Duration
+	// claimLease is the incarnation's lease as readClaim has determined it, or 0.
+	claimLease time.Duration
 	// lastErr is why the last attempt to end the incarnation failed.
 	lastErr error
 	// silenceRecord watches what other challengers have seen, and silenceRecordRev is its last revision. It may be nil.
@@ -44,18 +49,45 @@ func (c *Challenger) See(e kv.Entry) (renewed bool) {
 	if e.Seen.Before(c.startedAt) {
 		e.Seen = c.startedAt
 	}
-	// If the record is absent, foreign or of another incarnation, the lease is unknown, so assume the
-	// fabric's longest.
-	lease := c.s.b.MaxLease()
+
+	lease := c.leaseWithoutSession()
 	r, err := ParseSession(e)
 	alive := err == nil && r.Inc == c.inc
-	if alive {
+	switch {
+	case alive:
 		lease = r.Lease()
+		c.seenLease = max(c.seenLease, lease)
+	case err == nil && r.Inc > c.inc: // a write that this record guards would end that incarnation
+		lease = max(lease, r.Lease())
 	}
+
 	if e.Rev == c.silence.rev {
 		c.silence.Amend(lease)
 	}
 	return c.silence.See(e.Rev, lease, e.Seen) && alive
+}
+
+// leaseWithoutSession returns the lease to assume while the session's record is absent, foreign or
+// of another incarnation. It covers a guest only after readClaim.
+func (c *Challenger) leaseWithoutSession() time.Duration {
+	return max(c.s.b.MaxLease(), c.claimLease)
+}
+
+// readClaim reads the claim of the PID, and reports whether the incarnation is over. Otherwise it
+// determines the incarnation's lease. The claim comes first, because seenLease may be from a forged
+// change notification.
+func (c *Challenger) readClaim(ctx context.Context) (over bool, err error) {
+	e, err := c.s.b.Get(ctx, bucketkey.PIDClaim(c.pid))
+	if err != nil {
+		return false, err
+	}
+
+	lease := c.seenLease
+	if r, err := ParsePID(e); err == nil && e.Rev == c.inc {
+		lease = cmp.Or(r.Lease(), c.seenLease, c.s.longestLease())
+	}
+	c.claimLease = max(c.claimLease, lease)
+	return isOver(e, c.inc), nil
 }
 
 // timeLeft returns how long the incarnation may still live without another renewal.
@@ -79,16 +111,25 @@ func (c *Challenger) Challenge(ctx context.Context) (over bool, wait time.Durati
 	if wait := c.timeLeft(); wait > 0 {
 		return false, wait // an outage has postponed the challenge
 	}
-	// Change notifications can be lost or forged, so read the session before acting.
+
+	// Change notifications can be lost or forged, so read the session before acting. If it is
+	// missing, it may have expired early, and only the claim still states the lease.
 	e, err := c.s.b.Get(ctx, bucketkey.Session(c.pid))
+	if err == nil && !isSession(e, c.inc) {
+		over, err = c.readClaim(ctx)
+	}
 	c.lastErr = err
 	if err != nil {
 		return false, challengeRetryDelay
+	}
+	if over {
+		return true, 0
 	}
 	c.See(e)
 	if wait := c.timeLeft(); wait > 0 {
 		return false, wait
 	}
+
 	err = c.s.markDead(ctx, c.pid, c.inc, e, e)
 	c.lastErr = err
 	switch {

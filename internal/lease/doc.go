@@ -17,7 +17,7 @@
 // on its own clock. The challenger's write has this revision as its guard. So if a late renewal comes first,
 // the server refuses the challenger's write. If the challenger's write comes first, the server refuses the
 // renewal, because the PID's claim guards each renewal. Nobody compares the clocks of two machines, but their
-// rates may differ by 1 % at most. The server's TTL only removes records that nobody needs.
+// rates may differ by 1 % at most. The server's TTL ends no lease.
 //
 // A challenger that waits for a lock may also count what other challengers have watched of the same revision and
 // incarnation, one after the other. Each stores its total when it leaves, and the next adds only the time since it read
@@ -32,9 +32,12 @@
 //
 // An incarnation is over if and only if c.p.<pid> has a later record of the fabric. A process that takes over a
 // claim first makes sure of that, and then writes the claim under the claim's own revision. An absent session
-// proves nothing. A challenger ends it after the longest lease of the fabric, under the guard that it is
-// still absent. It does the same if the server has forgotten c.p.<pid>, which has a TTL in its last state, and
-// if a person has removed it: the holder cannot renew its lease then, but trusts it until it has run out.
+// proves nothing, because a server whose clock is ahead removes it early. A challenger ends it after
+// the lease in c.p.<pid>, and at least the fabric's longest, under the guard that it is still
+// absent. It does the same if the server has forgotten c.p.<pid>, which has a TTL in its last state,
+// and if a person has removed it: the holder cannot renew its lease then, but trusts it until it has
+// run out. That guard cannot tell one absence from the next, so the protocol assumes that a session
+// does not expire early twice during one challenge.
 //
 // The claim of a roster is the one exception: it may be taken on evidence. See [Policy].Depose.
 //

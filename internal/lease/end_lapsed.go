@@ -32,12 +32,13 @@ func (s *Session) EndLapsed(ctx context.Context, key string) bool {
 	if err != nil || alive {
 		return false
 	}
-	if over, err := s.IsOver(readCtx, r.PID, r.Inc); err != nil || over {
+	c := s.Challenger(r.PID, r.Inc)
+	if over, err := c.readClaim(readCtx); err != nil || over {
 		return over
 	}
 	lease := last.Lease()
 	if last.Inc != r.Inc {
-		lease = s.b.MaxLease()
+		lease = c.leaseWithoutSession()
 	}
 	s.cfg.Logger.Warn("the last holder seems to have crashed: waiting one lease to make sure", "pid", r.PID, "key", key, "lease", lease)
 	ctx, cancel = context.WithTimeout(ctx, 2*lease+lapseCheckTimeout) // in case the server becomes unavailable

@@ -20,7 +20,8 @@ type simChecker struct {
 	applied     map[uint64]renewal   // by incarnation
 	terms       map[uint64]uint64    // incarnation, by token
 	kept        map[string]uint64    // highest token of what is kept, by key
-	gone        map[string]time.Time // when a key vanished last
+	absentUntil map[string]time.Time // when a session was last absent, by key
+	pidRevs     map[string]uint64    // by PID: the newest revision of its claim, even if that has expired
 	ended       map[string]bool      // lives of processes that are over for certain, by the host that they state
 	endedByExit int                  // incarnations that were ended by that
 	wrong       []string
@@ -36,7 +37,8 @@ type renewal struct {
 func newSimChecker() *simChecker {
 	return &simChecker{
 		renewals: map[string]renewal{}, applied: map[uint64]renewal{}, terms: map[uint64]uint64{},
-		kept: map[string]uint64{}, gone: map[string]time.Time{}, ended: map[string]bool{},
+		kept: map[string]uint64{}, absentUntil: map[string]time.Time{}, ended: map[string]bool{},
+		pidRevs: map[string]uint64{},
 	}
 }
 
@@ -45,14 +47,14 @@ func (t *simChecker) newBucket() {
 	t.buckets++
 	clear(t.renewals)
 	clear(t.kept)
+	clear(t.pidRevs)
 }
 
-func (t *simChecker) mayVanish(key string) bool {
-	if at, ok := t.gone[key]; ok && time.Since(at) < 2*simLongest {
-		return false
-	}
-	t.gone[key] = time.Now()
-	return true
+// mayExpire reports whether key may expire now. Only a session that was absent a moment ago may
+// not. A challenger's guard cannot tell one absence from the next, so the protocol assumes that
+// there are not two within its wait and the delay of its write.
+func (t *simChecker) mayExpire(key string) bool {
+	return time.Since(t.absentUntil[key]) > simGuestLease+2*simLongest
 }
 
 func (t *simChecker) wrongf(format string, v ...any) {
@@ -88,6 +90,9 @@ func (t *simChecker) session(b *simBucket, e kv.Entry) {
 	if has := b.read(bucketkey.PIDClaim(r.PID)).seq; has != r.Inc {
 		t.wrongf("%s is renewed by incarnation %d, and %d has the PID", e.Key, r.Inc, has)
 	}
+	if b.read(e.Key).seq == 0 {
+		t.absentUntil[e.Key] = time.Now()
+	}
 	n := renewal{r.Inc, time.Now(), r.Lease()}
 	t.renewals[r.PID], t.applied[r.Inc] = n, n
 }
@@ -100,6 +105,7 @@ func (t *simChecker) pid(b *simBucket, e kv.Entry) {
 		t.wrongf("%s: %v", e.Key, err)
 		return
 	}
+	t.pidRevs[r.PID] = e.Rev
 	old := b.read(e.Key)
 	before, err := lease.ParsePID(kv.Entry{Key: e.Key, Rev: old.seq, Value: old.value})
 	if err != nil || !before.Held() || before.Proc == r.Proc {
@@ -143,7 +149,8 @@ func (t *simChecker) claim(b *simBucket, e kv.Entry) {
 		if r.Deposed != "" && !deposed {
 			t.wrongf("%s says that %s was deposed, over %+v", e.Key, r.Deposed, before)
 		}
-		if held && !same && !deposed && b.read(bucketkey.PIDClaim(before.PID)).seq <= before.Inc {
+		over := max(b.read(bucketkey.PIDClaim(before.PID)).seq, t.pidRevs[before.PID]) > before.Inc
+		if held && !same && !deposed && !over {
 			t.wrongf("%s is taken by %s from %s, whose incarnation %d is not over", e.Key, r.PID, before.PID, before.Inc)
 		}
 		t.terms[e.Rev] = r.Inc

@@ -129,21 +129,28 @@ func (s *simServer) writeForeignRecord(key string) {
 	}
 	s.faults["foreign record"]++
 	garbage := []byte(`{"key":"somebody else's"}`)
+	if s.bucket.read(key).seq == 0 {
+		s.checker.absentUntil[key] = time.Now()
+	}
 	seq := s.bucket.store(key, simRecord{value: garbage, stored: time.Now()})
 	s.publish(key, seq, garbage)
 }
 
-// dropRecord removes a record before it expires. It does so at most once per key within twice the longest
-// lease, because the protocol assumes that this does not happen twice within one lease.
-func (s *simServer) dropRecord(key string) {
+// expireEarly removes the records with a TTL whose keys have the prefix, as a server does when its
+// clock is ahead. [simChecker.mayExpire] has the one exception.
+func (s *simServer) expireEarly(prefix string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.bucket == nil || s.bucket.read(key).seq == 0 || !s.checker.mayVanish(key) {
+	if s.bucket == nil {
 		return
 	}
-	s.faults["record vanished"]++
-	s.bucket.forget(key, s.bucket.keys[key])
-	delete(s.bucket.keys, key)
+	for key, r := range s.bucket.keys {
+		if strings.HasPrefix(key, prefix) && !r.expires.IsZero() && s.checker.mayExpire(key) {
+			s.faults["record expired early"]++
+			s.bucket.forget(key, r)
+			delete(s.bucket.keys, key)
+		}
+	}
 }
 
 // loseBucket removes the bucket.
@@ -238,7 +245,7 @@ func (w *simWorld) nemesis(faults int) (healed []time.Time) {
 		w.heal()
 		if n%2 == 0 {
 			w.quiet.Store(true)
-			time.Sleep(2*simLongest + simCalm) // and who is about to join has
+			time.Sleep(2*simGuestLease + simCalm) // and who is about to join has
 			if w.rand.IntN(2) == 0 {
 				w.s.loseBucket()
 			} else {
@@ -247,7 +254,7 @@ func (w *simWorld) nemesis(faults int) (healed []time.Time) {
 			time.Sleep(simLongest + simCalm)
 			w.quiet.Store(false)
 		}
-		time.Sleep(simHealing)
+		time.Sleep(simHealing + simGuestLease)
 		healed = append(healed, time.Now())
 		time.Sleep(leaderBound)
 	}
@@ -280,7 +287,15 @@ func (w *simWorld) injectFault() {
 	healAfter := func(low, high time.Duration) {
 		time.AfterFunc(w.between(low, high), func() { y.set(true, true, lose) })
 	}
+	if w.rand.IntN(8) == 0 { // the server's clock steps forward at some moment of the fault
+		time.AfterFunc(w.between(0, simLongest), func() { w.s.expireEarly("") })
+	}
 	switch n := w.rand.IntN(100); {
+	case p.isGuest() && w.rand.IntN(3) == 0: // only its claim still states its lease
+		w.s.count("guest cut, and its session expires")
+		y.set(false, false, false)
+		w.s.expireEarly(bucketkey.Session(p.pid))
+		healAfter(simGuestLease*9/10, simGuestLease*11/10)
 	case n < 12:
 		w.s.count("cut")
 		y.set(false, false, false)
@@ -309,7 +324,7 @@ func (w *simWorld) injectFault() {
 	case n < 66:
 		w.s.restart(w.between(500*time.Millisecond, 2*simLongest))
 	case n < 76:
-		w.s.dropRecord(bucketkey.Session(p.pid))
+		w.s.expireEarly(bucketkey.Session(p.pid))
 	case n < 80:
 		w.s.writeForeignRecord(bucketkey.Session(p.pid))
 	default:
@@ -330,7 +345,7 @@ func (w *simWorld) suspend(p *simProc) {
 	defer p.mu.Unlock()
 	p.asleep.Add(int64(d))
 	for g := range p.grants {
-		if d >= simLongest && g.Valid() {
+		if d >= p.lease && g.Valid() {
 			w.t.Errorf("%s: term %d is valid after a suspension of %v", p.pid, g.Term, d)
 		}
 	}

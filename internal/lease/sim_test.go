@@ -23,8 +23,8 @@ var (
 const simRound = 10_000
 
 // TestSimulation runs sessions, claims and the values stored under them against a simulated server.
-// Messages are lost, delayed, duplicated and reordered. The server returns stale reads, loses records,
-// becomes unavailable and rolls back. Machines are suspended, are disconnected and crash. simChecker checks
+// Messages are lost, delayed, duplicated and reordered. The server returns stale reads, expires records
+// early, becomes unavailable and rolls back. Machines are suspended, are disconnected and crash. simChecker checks
 // the stored records, and natstest.CheckLeaderPeriods the periods in which processes consider themselves
 // leaders.
 //

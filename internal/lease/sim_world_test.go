@@ -24,7 +24,8 @@ import (
 )
 
 const (
-	simLongest    = 5 * time.Second // the longest lease
+	simLongest    = 5 * time.Second  // the longest lease of the fabric
+	simGuestLease = 20 * time.Second // a guest may exceed it
 	simShortest   = 3 * time.Second
 	simCandidates = 5
 	simSignal     = "fab.test.production.y.open" // asks who is there
@@ -61,8 +62,15 @@ type simProc struct {
 	crash  context.CancelFunc
 	asleep atomic.Int64 // how long its machine was suspended
 
-	mu     sync.Mutex // guards the field below
+	mu     sync.Mutex // guards the fields below
+	lease  time.Duration
 	grants map[*lease.Grant]struct{}
+}
+
+func (p *simProc) isGuest() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.lease > simLongest
 }
 
 // logger is silent, or with -sim.log is not.
@@ -129,6 +137,10 @@ func (w *simWorld) runProcess(p *simProc, r *rand.Rand) {
 	term := simShortest + time.Duration(r.IntN(2))*(simLongest-simShortest)
 	logger := simLogger(p.pid)
 	b := w.bucket(nc, term, logger)
+	guest := r.IntN(4) == 0
+	if guest {
+		term = simGuestLease
+	}
 	var claim *kv.Entry // Join reads it while it opens the bucket, so it may be stale or even from an earlier bucket
 	if r.IntN(2) == 0 {
 		if e, err := b.Get(p.ctx, bucketkey.PIDClaim(p.pid)); err == nil {
@@ -140,7 +152,7 @@ func (w *simWorld) runProcess(p *simProc, r *rand.Rand) {
 	}
 	session, err := lease.Start(p.ctx, b, lease.Config{
 		Claim: claim,
-		PID:   p.pid, Host: p.host, Lease: term, Logger: logger,
+		PID:   p.pid, Host: p.host, Lease: term, Guest: guest, Logger: logger,
 		Clock: func() time.Duration { return time.Duration(p.asleep.Load()) },
 		// Each other life is on another machine, where nothing is known of the one before.
 		Absent: func() bool { return r.IntN(2) == 0 },
@@ -156,6 +168,9 @@ func (w *simWorld) runProcess(p *simProc, r *rand.Rand) {
 		}
 		return
 	}
+	p.mu.Lock()
+	p.lease = term
+	p.mu.Unlock()
 	w.mu.Lock()
 	w.joins++
 	w.mu.Unlock()

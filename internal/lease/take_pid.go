@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -82,7 +83,7 @@ func (s *Session) takePID(ctx context.Context) (uint64, error) {
 			continue
 		}
 		r := PIDRecord{
-			Key: key, State: stateHeld, PID: s.cfg.PID, Host: s.cfg.Host,
+			Key: key, State: stateHeld, PID: s.cfg.PID, Host: s.cfg.Host, LeaseMS: s.cfg.Lease.Milliseconds(),
 			Since: s.startedAt, Prev: prev, Process: thisProcess(), Proc: s.processID, Nonce: nuid.Next(),
 		}
 		inc, err := s.b.Settle(ctx, key, e.Rev, encode(r), 0)
@@ -115,12 +116,13 @@ func (s *Session) readPIDClaim(ctx context.Context) (kv.Entry, error) {
 	return s.b.Get(ctx, bucketkey.PIDClaim(s.cfg.PID))
 }
 
-// leaseOf returns the lease that the session e states, or the fabric's longest lease if e is not a session.
+// leaseOf returns the lease that the session e states. If e is not a session, it returns the
+// longest lease that this process knows of.
 func (s *Session) leaseOf(e kv.Entry) time.Duration {
 	if r, err := ParseSession(e); err == nil {
 		return r.Lease()
 	}
-	return s.b.MaxLease()
+	return s.longestLease()
 }
 
 // awaitPreviousHolder waits until the incarnation that has the PID is over. claim is the entry of r. If
@@ -136,7 +138,7 @@ func (s *Session) awaitPreviousHolder(ctx context.Context, claim kv.Entry, r PID
 	if err != nil || absent && s.cfg.Ended(r) && s.markExited(ctx, r.PID, claim, last) {
 		return err
 	}
-	lease := s.leaseOf(last)
+	lease := cmp.Or(r.Lease(), s.leaseOf(last))
 	severity, text := slog.LevelWarn, "waiting for the lease of the process that had this PID: nothing proves that it has ended"
 	if !absent {
 		text = "another process has this PID: waiting until it renews its lease, or loses it"
