@@ -107,9 +107,18 @@ func (g *Group) runCallbacks(share Share, st *groupState, changed bool) {
 	g.requests.revoke(st, units)
 	defer g.requests.assign(st, units)
 	lost, got := g.diffForCallbacks(units, false)
+
+	var held context.Context // of the work that OnChange has to stop or to start, if there is any
+	switch {
+	case lost != "":
+		held = g.reportedHeld
+	case units != "":
+		held = st.heldCtx
+	}
+
 	if lost != "" && g.cfg.OnRevoke != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(g.ctx), g.cfg.RevokeTimeout)
-		g.cfg.OnRevoke(work.With(ctx, g.reportedHeld), slices.Collect(lost.All()))
+		g.timeCallback("OnRevoke", held, func() { g.cfg.OnRevoke(work.With(ctx, held), slices.Collect(lost.All())) })
 		cancel()
 	}
 	g.reportedHeld = st.heldCtx
@@ -117,11 +126,24 @@ func (g *Group) runCallbacks(share Share, st *groupState, changed bool) {
 		changed = changed || lost != "" || got != ""
 	}
 	if changed && g.cfg.OnChange != nil {
-		g.cfg.OnChange(share)
+		g.timeCallback("OnChange", held, func() { g.cfg.OnChange(share) })
 	}
 	if got != "" && g.cfg.OnAssign != nil {
-		g.cfg.OnAssign(work.With(g.ctx, st.heldCtx), slices.Collect(got.All()))
+		g.timeCallback("OnAssign", st.heldCtx, func() { g.cfg.OnAssign(work.With(g.ctx, st.heldCtx), slices.Collect(got.All())) })
 	}
+}
+
+// timeCallback calls f, and reports it if it is overdue. Its time runs from the start, because the
+// member cannot follow the group meanwhile. held, which may be nil, ends when f must stop.
+func (g *Group) timeCallback(name string, held context.Context, f func()) {
+	if g.member != nil {
+		id := work.ID{Kind: work.Group, Name: g.cfg.Group, Callback: name}
+		limits := work.Limits{Grace: g.cfg.Grace, Finish: g.cfg.RevokeTimeout}
+		timer := g.member.host.Watchdog.Start(work.With(g.ctx, held), id, limits)
+		defer timer.End()
+		timer.ExpectFinish()
+	}
+	f()
 }
 
 // wait receives from ready, or returns the cause of ctx if that ends first. If both are possible, it

@@ -144,7 +144,9 @@ func (c *Consumer) callHandler(ctx context.Context, item workItem, m *Message, p
 	}
 	err := ctx.Err()
 	if err == nil {
+		item.timer.Resume()
 		err = c.handler(ctx, m)
+		item.timer.Pause()
 	}
 	if err == nil {
 		err = c.output.checkOutputs(m)

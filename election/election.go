@@ -70,7 +70,7 @@ func (e *Election) Campaign(ctx context.Context) (*Term, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.grant.ReleaseWhenLost()
+	t.releaseWhenLost()
 	return t, nil
 }
 
@@ -92,7 +92,7 @@ func (e *Election) Try(ctx context.Context) (*Term, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.grant.ReleaseWhenLost()
+	t.releaseWhenLost()
 	return t, nil
 }
 
@@ -179,6 +179,7 @@ func (e *Election) leadWithPolicy(ctx context.Context, p lease.Policy, f func(co
 // leadOneTerm runs f for the term t and then resigns. It reports whether Lead should return.
 func (e *Election) leadOneTerm(ctx context.Context, t *Term, f func(context.Context, *Term) error) (done bool, err error) {
 	t.leadCtx = ctx
+	defer context.AfterFunc(ctx, t.timer.ExpectFinish)()
 	err = work.Run(ctx, t.Context(), func(ctx context.Context) error { return t.callGuarded(ctx, f) })
 	// Valid checks the clock, so it notices an expired lease even if no timer has fired yet.
 	cause := context.Cause(t.Context())

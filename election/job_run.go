@@ -368,7 +368,9 @@ func (t *Term) stopCause(ctx context.Context) error {
 // context lasts for at least a lease, and then for as long as the caller of Once or Each keeps waiting.
 func (t *Term) resultContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxResultTimeout)
+	t.timer.Pause() // the job waits for NATS, and does not hang
 	go func() {
+		defer t.timer.Resume()
 		if pause.For(ctx, max(minResultTimeout, t.e.node.Lease())) == nil && t.leadCtx != nil {
 			select {
 			case <-t.leadCtx.Done():

@@ -17,6 +17,7 @@ type Term struct {
 	e       *Election
 	grant   *lease.Grant
 	scope   *work.Scope
+	timer   *work.Timer             // runs until the term is resigned
 	ctx     context.Context         // that of scope
 	cancel  context.CancelCauseFunc // asks the work to finish
 	queue   *candidateQueue
@@ -35,6 +36,7 @@ type Term struct {
 func newTerm(e *Election, router *signalRouter, g *lease.Grant) *Term {
 	t := &Term{e: e, grant: g, scope: work.New(context.WithoutCancel(g.Context()))}
 	t.ctx, t.cancel = t.scope.Context(), t.scope.Finish
+	t.timer = e.host.Watchdog.Start(t.ctx, work.ID{Kind: work.Election, Name: e.cfg.Name}, work.Limits{Grace: e.cfg.Grace})
 	ended := e.host.Session.Enter() // makes Leave wait until the term's context is canceled
 	context.AfterFunc(g.Context(), func() {
 		t.cancel(endCause(g.Context()))
@@ -156,12 +158,25 @@ func (t *Term) Resign(ctx context.Context) error {
 	ctx, cancel := t.outlivingContext(ctx)
 	defer cancel()
 	_, to := t.handoverRequest()
-	err := t.grant.HandOver(ctx, to)
+	err := t.release(ctx, to)
 	t.scope.Stop(endCause(t.grant.Held()))
 	if err != nil {
 		return fmt.Errorf("election %s: resign: %w", t.e.cfg.Name, err)
 	}
 	return nil
+}
+
+// release releases the claim, after the leader has said that its work has stopped.
+func (t *Term) release(ctx context.Context, successor string) error {
+	t.timer.End()
+	return t.grant.HandOver(ctx, successor)
+}
+
+// releaseWhenLost is for a term without a function. Its leader need not resign after a loss, so
+// nothing shows then whether the work still runs.
+func (t *Term) releaseWhenLost() {
+	t.grant.ReleaseWhenLost()
+	context.AfterFunc(t.grant.Held(), t.timer.End)
 }
 
 // outlivingContext returns the context for a call that ends the term. Programs often pass the context of

@@ -55,7 +55,7 @@ func (t *Term) transfer(ctx context.Context, to string) (Leader, error) {
 		return Leader{}, context.Cause(t.ctx)
 	}
 	t.cancel(ErrHandOver)
-	if err := t.grant.HandOver(ctx, next); err != nil {
+	if err := t.release(ctx, next); err != nil {
 		return Leader{}, err
 	}
 	l, err := t.e.awaitNextLeader(ctx, t.Token())

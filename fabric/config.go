@@ -190,6 +190,9 @@ type Config struct {
 	// FinishTimeout is how long [Node.Drain] lets running functions of Locker.Do and handlers of consumer
 	// groups finish before it cancels their contexts. If the context of Drain has a deadline, they get at most
 	// half of the time until then, so that the rest is left for stopping them. Default [DefaultFinishTimeout].
+	//
+	// Any work that takes more than 30 s to finish, and any callback of a balance group that takes
+	// that long, is logged and reported as overdue. A longer FinishTimeout raises that limit.
 	FinishTimeout time.Duration
 
 	// --- Creating the bucket ---

@@ -25,6 +25,7 @@ func (n *Node) start() {
 	}
 	if !n.cfg.Passive {
 		n.wg.Go(n.watchSession)
+		n.wg.Go(n.reportOverdueWork)
 		n.wg.Go(n.watchBucketConfig)
 	}
 	if !n.transport.inbound.off {

@@ -18,6 +18,7 @@ type Lock struct {
 	slot     int
 	acquired time.Time
 	scope    *work.Scope
+	timer    *work.Timer             // runs until the lock is released
 	ctx      context.Context         // that of scope
 	cancel   context.CancelCauseFunc // tells the work to stop
 	// stopWatching unregisters the functions that end the lock with the lease and with the node.
@@ -29,12 +30,14 @@ func newLock(r *request, hold *lease.Hold, token uint64, slot int) *Lock {
 	l := &Lock{request: r, hold: hold, token: token, slot: slot, acquired: time.Now()}
 	l.scope = work.New(r.values)
 	l.ctx, l.cancel = l.scope.Context(), l.scope.Stop
+	l.timer = r.worker.host.Watchdog.Start(l.ctx, work.ID{Kind: work.Lock, Name: r.name}, work.Limits{Grace: r.cfg.Grace})
 	leased, leaving := hold.Context(r.cfg.Grace), r.worker.session.Leaving()
 	stopLease := context.AfterFunc(leased, func() { l.cancel(endCause(context.Cause(leased))) })
 	stopLeave := context.AfterFunc(leaving, func() {
 		cause := endCause(context.Cause(leaving))
 		l.scope.Finish(cause)
 		if !r.scoped { // nothing guarantees that Release is called, so Leave waits only for the grace
+			l.timer.End()
 			l.cancel(cause)
 			time.AfterFunc(r.cfg.Grace, r.withdraw)
 		}
@@ -83,6 +86,7 @@ func (l *Lock) Release(ctx context.Context) error {
 
 // end cancels the lock's context, and then starts to remove its entry.
 func (l *Lock) end(cause error) {
+	l.timer.End()
 	l.cancel(cause)
 	l.request.withdraw()
 }

@@ -157,6 +157,7 @@ func (l *Locker) Do(ctx context.Context, name string, f func(context.Context, *L
 		cancel(fabric.ErrClosed)
 		held.end(fabric.ErrClosed)
 	})()
+	defer context.AfterFunc(ctx, held.timer.ExpectFinish)()
 	err = work.Run(ctx, held.ctx, func(ctx context.Context) error { return f(ctx, held) })
 	if lost := held.lost(); lost != nil && !errors.Is(err, ErrLost) {
 		return errors.Join(err, fmt.Errorf("hold %q: %w", name, lost))

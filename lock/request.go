@@ -197,6 +197,7 @@ func (w *worker) finish(requests []*request, err error) {
 	for _, r := range requests {
 		if r.lock != nil {
 			r.lock.stopWatching()
+			r.lock.timer.End()
 			r.lock.cancel(ErrReleased) // matters only if the caller gave up just as the lock was granted
 		}
 		r.finishErr = err

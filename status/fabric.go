@@ -5,6 +5,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/overduerecord"
 )
 
 // A Fabric is a snapshot of one fabric. Its lists are never nil, so they appear as [] in JSON. The JSON
@@ -47,6 +48,7 @@ type Fabric struct {
 	deadLetterFill float64           // the used fraction of the storage for dead letters
 	guestTrouble   kv.Trouble        // why a process that is not a member cannot renew its lease; see diagnoseFailed
 	groupsByInc    map[uint64]string // see snapshot.groupsByInc
+	overdue        []overduerecord.Record
 }
 
 // Member returns the member with a PID, or nil.

@@ -23,6 +23,8 @@ const (
 	CodeMemberDenied   Code = "member_denied"    // a member lacks the permission to renew its lease
 	CodeLeaseRenewLate Code = "lease_renew_late" // a member renews its lease shortly before it expires
 	CodeWorkFailing    Code = "work_failing"     // the workers, handlers or program of a member keep failing
+	CodeWorkHung       Code = "work_hung"        // work was told to stop, and may be running beside its successor
+	CodeWorkOverdue    Code = "work_overdue"     // a callback of a group, or work that was asked to finish, takes too long
 	CodeInboxFull      Code = "inbox_full"       // a member rejects messages
 	CodeInboxFilling   Code = "inbox_filling"    // a member will soon reject messages
 )

@@ -41,6 +41,7 @@ func (f *Fabric) findProblems() {
 		f.checkMember(&f.Members[i])
 	}
 	f.checkFailures()
+	f.checkOverdueWork()
 	f.checkJobs()
 	f.checkPreemptionLoops()
 	f.checkLocks()

@@ -117,7 +117,7 @@ func (r *reader) readElections(ctx context.Context) ([]kv.Entry, error) {
 // readRecords reads the records of the bucket that a snapshot needs.
 func (r *reader) readRecords(ctx context.Context, s *snapshot, rosters func(context.Context, *snapshot) error) error {
 	var (
-		errs [5]error
+		errs [6]error
 		wg   sync.WaitGroup // these take one round trip together; readLiveness takes another
 	)
 	wg.Go(func() { errs[0] = r.readClock(ctx, s) })
@@ -127,6 +127,7 @@ func (r *reader) readRecords(ctx context.Context, s *snapshot, rosters func(cont
 	})
 	wg.Go(func() { errs[3] = rosters(ctx, s) })
 	wg.Go(func() { s.reports, errs[4] = readReports(ctx, r.bucket) })
+	wg.Go(func() { s.overdue, errs[5] = r.readOverdueWork(ctx) })
 	wg.Wait()
 	if err := cmp.Or(errs[:]...); err != nil {
 		if errors.Is(err, kv.ErrNoBucket) {

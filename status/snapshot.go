@@ -14,6 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
 	"github.com/natsfabric/natsfabric/internal/names"
+	"github.com/natsfabric/natsfabric/internal/overduerecord"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -27,6 +28,7 @@ type snapshot struct {
 	elections        []kv.Entry
 	jobs             []kv.Entry // the runs of the elections that are jobs
 	reports          []kv.Entry // the progress reports of consumer groups
+	overdue          []overduerecord.Record
 	followers        jobFollowers
 	pauses           map[string]electionrecord.Pause // by job
 	preemptions      []kv.Entry                      // the last one of each election
@@ -149,6 +151,9 @@ func (s *snapshot) unlistedKeys() (keys []string) {
 			}
 		}
 	}
+	for _, r := range s.overdue { // it may be a guest
+		pids[r.PID] = true
+	}
 	for pid, needsSession := range pids {
 		keys = append(keys, bucketkey.PIDClaim(pid))
 		if needsSession {
@@ -214,6 +219,7 @@ func (s *snapshot) build(cfg Config) *Fabric {
 	s.addJobs(f)
 	s.addPreemptionLoops(f)
 	s.addGroups(f)
+	s.addOverdueWork(f)
 	f.Limits, f.Streams = limitsOf(f), f.streamsOf(s.reports)
 	return f
 }

@@ -37,10 +37,18 @@ func TestCallbackContract(t *testing.T) {
 		{"lost during a move", func(c *callbackCell) { c.move(); c.checkLoss() }, movable},
 		{"lost during Leave", func(c *callbackCell) { c.stopNode(c.a.Leave, time.Hour); c.checkLoss() }, awaited},
 		{"lost during Drain", func(c *callbackCell) { c.stopNode(c.a.Drain, time.Hour); c.checkLoss() }, awaited},
+		{"hangs after a loss", (*callbackCell).checkHung, func(col callbackColumn) bool { return col.name != "Campaign" }},
+		{"hangs after a signal", func(c *callbackCell) { c.signal(); c.checkOverdue() }, awaited},
+		{"hangs during a move", func(c *callbackCell) { c.move(); c.checkOverdue() }, func(col callbackColumn) bool { return movable(col) && !col.moveIsSilent }},
+		{"hangs during Leave", func(c *callbackCell) { c.stopNode(c.a.Leave, time.Hour); c.checkOverdue() }, awaited},
+		{"returns in an outage", (*callbackCell).checkOutageIsNoHang, nil},
 		{"error", (*callbackCell).checkError, func(col callbackColumn) bool { return col.returnsError || col.logsError }},
 		{"panic", (*callbackCell).checkPanic, func(col callbackColumn) bool { return col.survivesAPanic }},
 	} {
 		t.Run(row.name, func(t *testing.T) {
+			if strings.HasPrefix(row.name, "hangs") || strings.HasSuffix(row.name, "outage") { // each cell lasts a minute
+				natstest.Gate(t)
+			}
 			for _, col := range callbackColumns {
 				if (row.applies == nil || row.applies(col)) && (!col.onlyMoves || strings.Contains(row.name, "move")) {
 					natstest.RunBubble(t, col.name, func(t *testing.T, s *natstest.Server) { row.check(newCallbackCell(t, s, col)) })
@@ -68,6 +76,8 @@ type callbackCell struct {
 	successor chan time.Time // when the work started again
 	logged    atomic.Bool    // the logger of a has got errWorkFailed
 	pending   sync.WaitGroup
+
+	overdueLogs atomic.Int64 // how often a has logged overdue work
 }
 
 var errWorkFailed = errors.New("the database is down")
@@ -78,6 +88,9 @@ func newCallbackCell(t *testing.T, s *natstest.Server, col callbackColumn) *call
 	t.Cleanup(c.pending.Wait)
 	c.b = c.join("b", s.Link(), nil) // first, so that it coordinates the fabric
 	c.a = c.join("a", c.link, natstest.OnLog(func(r slog.Record) {
+		if strings.Contains(r.Message, "restart this process") {
+			c.overdueLogs.Add(1)
+		}
 		for attr := range r.Attrs {
 			if strings.Contains(attr.String(), errWorkFailed.Error()) {
 				c.logged.Store(true)

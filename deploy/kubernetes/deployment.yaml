@@ -44,8 +44,9 @@ spec:
             httpGet: {path: /livez, port: 8223}
             periodSeconds: 2
             failureThreshold: 30
+          # This also restarts a pod whose work keeps running after its lease has ended.
           livenessProbe:
-            httpGet: {path: /livez, port: 8223}
+            httpGet: {path: "/livez?hung=fail", port: 8223}
           readinessProbe:
             httpGet: {path: /readyz, port: 8223}
             periodSeconds: 5

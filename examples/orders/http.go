@@ -18,7 +18,7 @@ import (
 // routes returns the handler of all paths. /readyz fails as soon as ctx is canceled.
 func (s *service) routes(ctx context.Context, node *fabric.Node) http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("/", probe.Handler(ctx, node)) // /livez and /readyz
+	mux.Handle("/", probe.Handler(ctx, node)) // probe /livez?hung=fail and /readyz
 	mux.Handle("GET /metrics", prom.Handler(node))
 	mux.Handle("POST /orders", orderHandler(s.postOrder))
 	mux.Handle("GET /orders/{id}", orderHandler(s.getOrder))

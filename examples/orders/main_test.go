@@ -121,7 +121,7 @@ func TestLifeOfAnOrder(t *testing.T) {
 			{"POST", "/orders/1/items", http.StatusConflict, "no longer open"},
 			{"POST", "/orders/2/items", http.StatusNotFound, "no such order"},
 			{"GET", "/orders/x", http.StatusNotFound, "no such order"},
-			{"GET", "/livez", http.StatusOK, "ok"},
+			{"GET", "/livez?hung=fail", http.StatusOK, "ok"},
 			{"GET", "/metrics", http.StatusOK, "natsfabric_stream_messages_handled_total"},
 		} {
 			status, body, err := replicas[1].request(c.method, c.path)

@@ -109,6 +109,9 @@ const Action = prefixReserved + Everybody + suffixLapse
 // ConsumerReport returns the key of what a member of a consumer group reports about its work.
 func ConsumerReport(pid, group string) string { return reserved(pid, "consume."+group) }
 
+// OverdueWork returns the key of the list of a PID's work that should have returned.
+func OverdueWork(pid string) string { return reserved(pid, "overdue") }
+
 // JobFollower returns the key of the record that says that a PID follows a job's schedule.
 func JobFollower(pid, job string) string { return reserved(pid, "job."+job) }
 

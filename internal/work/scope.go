@@ -6,6 +6,8 @@
 //
 // One context cannot carry both, because only its first cancellation is visible. So the second context is a value in
 // the first.
+//
+// Go cannot stop a function that ignores a request, so a [Watchdog] reports it.
 package work
 
 import "context"

@@ -24,12 +24,13 @@ func Handler(ctx context.Context, node *fabric.Node) http.Handler {
 		mux.Handle("GET "+path, f)
 		mux.Handle("OPTIONS "+path, f) // the default method of HAProxy's health checks
 	}
-	handle("/livez", func(w http.ResponseWriter, _ *http.Request) {
-		var wrong []string
-		if err := context.Cause(node.Context()); err != nil {
-			wrong = append(wrong, "node: "+err.Error())
+	handle("/livez", func(w http.ResponseWriter, r *http.Request) {
+		query := r.URL.Query()
+		if query.Has("hung") && query.Get("hung") != "fail" {
+			http.Error(w, "to fail while work hangs, request /livez?hung=fail", http.StatusBadRequest)
+			return
 		}
-		writeResult(w, wrong)
+		writeResult(w, notAliveReasons(node, query.Has("hung")))
 	})
 	handle("/readyz", func(w http.ResponseWriter, _ *http.Request) { writeResult(w, notReadyReasons(ctx, node)) })
 	handle("/leader", func(w http.ResponseWriter, r *http.Request) {
@@ -58,6 +59,19 @@ func writeResult(w http.ResponseWriter, wrong []string) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 	fmt.Fprintln(w, cmp.Or(strings.Join(wrong, "\n"), "ok"))
+}
+
+// notAliveReasons returns the reasons why the process should be restarted.
+func notAliveReasons(node *fabric.Node, failIfHung bool) (why []string) {
+	if err := context.Cause(node.Context()); err != nil {
+		why = append(why, "node: "+err.Error())
+	}
+	for _, work := range inside.Host(node).Watchdog.Overdue() {
+		if failIfHung && work.Hung {
+			why = append(why, work.String())
+		}
+	}
+	return why
 }
 
 // notReadyReasons returns the reasons why the process cannot do its work.

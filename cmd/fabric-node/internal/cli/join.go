@@ -33,6 +33,8 @@ func (a *App) Config(ep Endpoint, passive bool) fabric.Config {
 		System:  ep.System,
 		Lease:   a.Opts.TTL,
 
+		FinishTimeout: max(a.Opts.grace, fabric.DefaultFinishTimeout),
+
 		Replicas:    a.Opts.replicas,
 		BucketBytes: a.Opts.bucketBytes,
 

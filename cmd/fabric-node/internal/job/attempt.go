@@ -18,7 +18,9 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/work"
 )
 
 // shutdownSignalDelay is how long to wait for SIGTERM after that signal has terminated the command. When a host
@@ -136,7 +138,7 @@ func (s *supervisor) runCommand(ctx context.Context, term *election.Term, name s
 		fmt.Sprintf("FABRIC_LEADER_TERM=%d", term.Number()),
 		fmt.Sprintf("FABRIC_LEADER_TOKEN=%d", term.Token()),
 	}, more...)
-	return s.supervise(ctx, term, func() { s.releaseLeadership(ctx, term) }, env...)
+	return s.supervise(ctx, term, work.ID{Kind: work.Election, Name: name}, func() { s.releaseLeadership(ctx, term) }, env...)
 }
 
 // A permit allows the command to run. It is an election's term or a lock.
@@ -150,16 +152,27 @@ type permit interface {
 //
 // The result carries the command's exit code, except that it is 75 if the command was stopped because p ended. For a job, exit
 // code 0 counts even then, because the work is done.
-func (s *supervisor) supervise(ctx context.Context, p permit, release func(), more ...string) error {
+func (s *supervisor) supervise(ctx context.Context, p permit, id work.ID, release func(), more ...string) error {
 	if !p.Valid() { // this process was paused, or the machine slept
 		<-p.Context().Done()
 		return exit.LeadershipLost(context.Cause(p.Context()))
 	}
+
+	// The command has its own timer, because the permit knows neither of a shutdown nor of --on-loss.
+	requests := work.With(ctx, work.Held(p.Context()))
+	timer := inside.Host(s.member.Node()).Watchdog.Start(requests, id, work.Limits{Grace: s.grace.Margin()})
+	defer timer.End()
+	defer context.AfterFunc(p.Context(), timer.ExpectFinish)()
+	releaseUntimed := func() {
+		timer.End()
+		release()
+	}
+
 	stdin, done := s.commandInput()
 	defer done()
 	env := append(os.Environ(), "FABRIC_PID="+string(s.member.Node().PID())) // if a name occurs twice, the last value counts
 	result := process.Run(p.Context(), s.app, process.Spec{
-		Argv: s.argv, Env: append(env, more...), Stdin: stdin, Grace: s.grace, Shutdown: ctx, OnLoss: s.onLoss, Release: release,
+		Argv: s.argv, Env: append(env, more...), Stdin: stdin, Grace: s.grace, Shutdown: ctx, OnLoss: s.onLoss, Release: releaseUntimed,
 		OnStart: s.starts.Started,
 	})
 	if term, ok := p.(*election.Term); ok {

@@ -13,6 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/work"
 	"github.com/natsfabric/natsfabric/lock"
 )
 
@@ -89,7 +90,7 @@ func (s *supervisor) runLocked(ctx context.Context) error {
 		}
 	}
 	defer release()
-	err = s.supervise(ctx, held, release,
+	err = s.supervise(ctx, held, work.ID{Kind: work.Lock, Name: s.name}, release,
 		"FABRIC_LOCK_NAME="+s.name, fmt.Sprintf("FABRIC_LOCK_TOKEN=%d", held.Token()), fmt.Sprintf("FABRIC_LOCK_SLOT=%d", held.Slot()))
 	if errors.Is(err, lock.ErrLost) || errors.Is(err, lock.ErrRevoked) {
 		return &exit.Error{Code: exit.Lost, Err: context.Cause(held.Context())}
@@ -99,7 +100,7 @@ func (s *supervisor) runLocked(ctx context.Context) error {
 
 // acquireLock waits for the lock, as long as --wait allows.
 func (s *supervisor) acquireLock() (*lock.Lock, error) {
-	ctx := s.member.Context()
+	ctx := work.Untimed(s.member.Context()) // supervise times the command
 	locks, err := lock.New(s.member.Node(), lock.Config{Limit: s.lockLimit, Grace: s.grace.Margin()})
 	if err != nil {
 		return nil, err

@@ -1,0 +1,69 @@
+package status
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/overduerecord"
+	"github.com/natsfabric/natsfabric/internal/work"
+)
+
+// readOverdueWork returns the records that list overdue work, in the order of their PIDs.
+func (r *reader) readOverdueWork(ctx context.Context) (records []overduerecord.Record, err error) {
+	entries, err := r.bucket.List(ctx, bucketkey.OverdueWork("*"))
+	for _, e := range entries {
+		if record, ok := overduerecord.Parse(e); ok && len(record.Work) > 0 {
+			records = append(records, record)
+		}
+	}
+	slices.SortFunc(records, func(a, b overduerecord.Record) int { return strings.Compare(a.PID, b.PID) })
+	return records, err
+}
+
+// addOverdueWork adds the records of the processes that are alive.
+func (s *snapshot) addOverdueWork(f *Fabric) {
+	for _, r := range s.overdue {
+		if s.alive(r.PID, r.Inc) {
+			f.overdue = append(f.overdue, r)
+		}
+	}
+}
+
+// checkOverdueWork reports work that should have returned.
+func (f *Fabric) checkOverdueWork() {
+	for _, r := range f.overdue {
+		for _, w := range r.Work {
+			f.addOverdueProblem(fabric.PID(r.PID), r.Host, w)
+		}
+	}
+}
+
+func (f *Fabric) addOverdueProblem(pid fabric.PID, host string, w overduerecord.Work) {
+	p := Problem{PID: pid}
+	switch w.Kind {
+	case work.Election:
+		p.Election = printable(w.Name)
+	case work.Group:
+		p.Group = printable(w.Name)
+	case work.Lock:
+		p.Lock = w.Name
+	}
+
+	id := work.ID{Kind: w.Kind, Name: w.Name, Callback: w.Callback}
+	text := printable(work.Overdue{ID: id, Hung: w.Hung}.String())
+	restart := "restart " + string(pid) + onHost(host) + ", and look for a call that ignores its context or has no timeout"
+	details := f.command("history %s", pid)
+
+	if w.Hung {
+		p.Severity = Critical
+		p.Fix = restart
+		f.addProblem(CodeWorkHung, p, details, "in %s, %s, perhaps beside its successor", pid, text)
+		return
+	}
+	p.Severity = Warning
+	p.Fix = "if it does not end, " + restart
+	f.addProblem(CodeWorkOverdue, p, details, "in %s, %s", pid, text)
+}
