@@ -3,10 +3,13 @@ package embedded
 import (
 	"bytes"
 	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
+
+	"github.com/nats-io/nats-server/v2/server"
 
 	"github.com/natsfabric/natsfabric/internal/smallfile"
 )
@@ -17,6 +20,8 @@ import (
 type certificateReloader struct {
 	certFile, keyFile string
 	log               *slog.Logger
+	warnings          *slog.Logger
+	dialsServers      bool // the certificate is also presented as a client's
 
 	mu      sync.Mutex       // guards the fields below
 	current *tls.Certificate // the last pair that could be loaded
@@ -31,7 +36,10 @@ func (cfg Config) loadCertificate() (*certificateReloader, error) {
 	if cfg.CertFile == "" || cfg.KeyFile == "" {
 		return nil, fmt.Errorf("%w: set both CertFile and KeyFile, or neither", ErrConfig)
 	}
-	r := &certificateReloader{certFile: cfg.CertFile, keyFile: cfg.KeyFile, log: cfg.logger()}
+	r := &certificateReloader{
+		certFile: cfg.CertFile, keyFile: cfg.KeyFile,
+		log: cfg.logger(), warnings: cfg.warningLogger(), dialsServers: cfg.dialsServers(),
+	}
 	if err := r.reload(); err != nil {
 		return nil, err
 	}
@@ -53,6 +61,11 @@ func (r *certificateReloader) reloadLocked() error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
 	}
+	losesClientUsage := r.current != nil && !lacksClientUsage(*r.current) && lacksClientUsage(pair)
+	if r.dialsServers && losesClientUsage {
+		return fmt.Errorf("%w: %s: %s", ErrConfig, r.certFile, noClientUsage)
+	}
+
 	if r.current != nil && !slices.EqualFunc(pair.Certificate, r.current.Certificate, bytes.Equal) {
 		r.log.Info("loaded a renewed TLS certificate", "file", r.certFile)
 	}
@@ -68,7 +81,7 @@ func (r *certificateReloader) forHandshake() *tls.Certificate {
 	defer r.mu.Unlock()
 	if err := r.reloadLocked(); err != nil && !r.failing {
 		r.failing = true
-		r.log.Warn("cannot reload the TLS certificate, so the previous one stays in use; check the files", "err", err)
+		r.warnings.Warn("cannot reload the TLS certificate, so the previous one stays in use; check the files", "err", err)
 	}
 	return r.current
 }
@@ -76,20 +89,59 @@ func (r *certificateReloader) forHandshake() *tls.Certificate {
 // configure returns a copy of base, which may be nil, that presents the reloader's certificate both to
 // clients and to the servers that this server connects to.
 func (r *certificateReloader) configure(base *tls.Config) *tls.Config {
-	c := &tls.Config{MinVersion: tls.VersionTLS12}
-	if base != nil {
-		c = base.Clone()
-	}
+	c := cloneTLS(base)
 	c.Certificates = nil // crypto/tls would prefer these for clients that send no server name
 	c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return r.forHandshake(), nil }
 	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return r.forHandshake(), nil }
 	return c
 }
 
+// cloneTLS returns a copy of c, or the default configuration if c is nil.
+func cloneTLS(c *tls.Config) *tls.Config {
+	if c == nil {
+		return &tls.Config{MinVersion: tls.VersionTLS12}
+	}
+	return c.Clone()
+}
+
+const noClientUsage = "the TLS certificate lacks the usage clientAuth, so other servers refuse connections from this one; " +
+	"get a certificate with serverAuth and clientAuth, or use the files of fabric-node server init"
+
+func (cfg Config) dialsServers() bool { return len(cfg.Routes) > 1 || len(cfg.Hub) > 0 }
+
+// warnIfNoClientUsage checks the certificates with which a starting server connects to others. It
+// does not refuse them, because a member still joins if the others can connect to it.
+func (cfg Config) warnIfNoClientUsage(o *server.Options, files *certificateReloader) {
+	var presented []tls.Certificate
+	switch {
+	case o.Cluster.TLSConfig != nil && len(o.Cluster.TLSConfig.Certificates) > 0:
+		presented = o.Cluster.TLSConfig.Certificates
+	case cfg.dialsServers() && files != nil:
+		presented = []tls.Certificate{*files.forHandshake()}
+	case cfg.dialsServers() && cfg.TLS != nil:
+		presented = cfg.TLS.Certificates
+	}
+	if slices.ContainsFunc(presented, lacksClientUsage) {
+		cfg.warningLogger().Warn(noClientUsage)
+	}
+}
+
+// lacksClientUsage reports whether a certificate is restricted to other uses than a TLS client's.
+func lacksClientUsage(pair tls.Certificate) bool {
+	if len(pair.Certificate) == 0 {
+		return false
+	}
+	leaf, err := x509.ParseCertificate(pair.Certificate[0])
+	if err != nil || len(leaf.ExtKeyUsage) == 0 {
+		return false
+	}
+	return !slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageClientAuth) && !slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny)
+}
+
 // ReloadCertificate reads [Config.CertFile] and KeyFile now. The server also does that for every new
 // connection, so this is only needed to check a renewal. If the files cannot be used, the error wraps
-// [ErrConfig] and the server keeps its previous certificate. Without those files, ReloadCertificate does
-// nothing.
+// [ErrConfig] and the server keeps its previous certificate. A cluster member or a leaf node cannot use
+// a renewal that drops the usage clientAuth. Without those files, ReloadCertificate does nothing.
 func (s *Server) ReloadCertificate() error {
 	if s.certificate == nil {
 		return nil

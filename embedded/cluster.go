@@ -5,8 +5,10 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
+	"net/netip"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -41,15 +43,14 @@ func (cfg Config) setClusterOptions(o *server.Options) error {
 	case n == 0:
 		return fmt.Errorf("%w: Listen needs Routes: the Listen addresses of all members, this one included", ErrConfig)
 	case n == 1:
-		return nil // the only route is its own, so this is a standalone server
+		return nil // a standalone server: see checkRoutes
 	case len(cfg.Hub) > 0:
 		return fmt.Errorf("%w: Routes make a full member, Hub makes a leaf node: choose one", ErrConfig)
 	case n != 3 && n != 5:
 		return fmt.Errorf("%w: %d routes: a cluster has 1, 3 or 5 full members, and every other server is a leaf node", ErrConfig, n)
-	case cfg.Name == "":
-		return fmt.Errorf("%w: a member of a cluster needs a permanent Name that no other server has", ErrConfig)
 	case cfg.Listen == "":
-		return fmt.Errorf("%w: a member of a cluster needs Listen, an address that is among its Routes", ErrConfig)
+		return fmt.Errorf("%w: a member of a cluster needs Listen (--listen), an address that is among its Routes, "+
+			"or the credentials file that Init (fabric-node server init) has written", ErrConfig)
 	}
 	host, port, err := parseListenAddr("Listen", cfg.Listen)
 	if err != nil {
@@ -67,14 +68,8 @@ func (cfg Config) setClusterOptions(o *server.Options) error {
 		o.Cluster.TLSConfig = serverToServerTLS(cfg.TLS)
 		o.Cluster.TLSTimeout = authTimeout.Seconds()
 	}
-	for _, r := range cfg.Routes {
-		u, err := remoteURL("nats-route", r)
-		if err != nil {
-			return err
-		}
-		o.Routes = append(o.Routes, u)
-	}
-	return nil
+	o.Routes, err = remoteURLs("nats-route", cfg.Routes)
+	return err
 }
 
 // setLeafOptions sets the options of leaf nodes, and of the servers that leaf nodes connect to.
@@ -99,14 +94,11 @@ func (cfg Config) setLeafOptions(o *server.Options) error {
 	}
 	o.JetStream, o.JetStreamDomain = false, ""
 	o.LeafNode.ReconnectInterval = leafReconnect
-	hub := &server.RemoteLeafOpts{}
-	for _, h := range cfg.Hub {
-		u, err := remoteURL("nats-leaf", h)
-		if err != nil {
-			return err
-		}
-		hub.URLs = append(hub.URLs, u)
+	urls, err := remoteURLs("nats-leaf", cfg.Hub)
+	if err != nil {
+		return err
 	}
+	hub := &server.RemoteLeafOpts{URLs: urls}
 	if cfg.TLS != nil {
 		hub.TLS, hub.TLSConfig, hub.TLSTimeout = true, serverToServerTLS(cfg.TLS), authTimeout.Seconds()
 	}
@@ -114,14 +106,48 @@ func (cfg Config) setLeafOptions(o *server.Options) error {
 	return nil
 }
 
+// trimAll returns addrs without the spaces that remain when a list such as "a:1, b:1" is split.
+func trimAll(addrs []string) []string {
+	var trimmed []string
+	for _, addr := range addrs {
+		trimmed = append(trimmed, strings.TrimSpace(addr))
+	}
+	return trimmed
+}
+
+func remoteURLs(scheme string, addrs []string) ([]*url.URL, error) {
+	var urls []*url.URL
+	for _, addr := range addrs {
+		u, err := remoteURL(scheme, addr)
+		if err != nil {
+			return nil, err
+		}
+		urls = append(urls, u)
+	}
+	return urls, nil
+}
+
 // remoteURL returns the URL of another server at HOST:PORT.
 func remoteURL(scheme, addr string) (*url.URL, error) {
-	if _, port, err := parseListenAddr("address", addr); err != nil {
+	if strings.Contains(addr, "@") { // not quoted, because it may have a password
+		return nil, fmt.Errorf("%w: an address has a user; write only HOST:PORT", ErrConfig)
+	}
+	host, port, err := parseListenAddr("address", addr)
+	switch {
+	case err != nil:
 		return nil, err
-	} else if port == server.RANDOM_PORT {
+	case port == server.RANDOM_PORT:
 		return nil, fmt.Errorf("%w: address %q has no port", ErrConfig, addr)
+	case !isHost(host):
+		return nil, fmt.Errorf("%w: address %q: %q is neither a host name nor an IP address", ErrConfig, addr, host)
 	}
 	return &url.URL{Scheme: scheme, Host: addr}, nil
+}
+
+func isHost(host string) bool {
+	const nameCharacters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_."
+	_, err := netip.ParseAddr(host)
+	return err == nil || strings.Trim(host, nameCharacters) == ""
 }
 
 // serverToServerTLS returns the TLS configuration for routes and leaf connections, on which both sides must

@@ -354,17 +354,21 @@ func TestLeaf(t *testing.T) {
 func TestBadClusterConfig(t *testing.T) {
 	three := []string{"127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"}
 	for name, cfg := range map[string]embedded.Config{
-		"two members":          {Name: "a", Listen: three[0], Routes: three[:2]},
-		"four members":         {Name: "a", Listen: three[0], Routes: append(slices.Clone(three), "127.0.0.1:7004")},
-		"no name":              {Listen: three[0], Routes: three},
-		"no listen":            {Name: "a", Routes: three},
-		"listen alone":         {Name: "a", Listen: three[0]},
-		"a random port":        {Name: "a", Listen: "127.0.0.1:0", Routes: three},
-		"a route twice":        {Name: "a", Listen: three[0], Routes: []string{three[0], three[1], three[1]}},
-		"a route without port": {Name: "a", Listen: three[0], Routes: []string{three[0], three[1], "127.0.0.1"}},
-		"member and leaf":      {Name: "a", Listen: three[0], Routes: three, Hub: three},
-		"leaf of a leaf":       {Hub: three, Leafs: three[0]},
-		"a hub without port":   {Hub: []string{"h"}},
+		"two members":            {Name: "a", Listen: three[0], Routes: three[:2]},
+		"four members":           {Name: "a", Listen: three[0], Routes: append(slices.Clone(three), "127.0.0.1:7004")},
+		"no client listener":     {Name: "a", Addr: embedded.None, Listen: three[0], Routes: three},
+		"a list in one route":    {Routes: []string{strings.Join(three, ",")}},
+		"a list with spaces":     {Routes: []string{strings.Join(three, " ")}},
+		"a list with semicolons": {Routes: []string{strings.Join(three, ";")}},
+		"a quoted route":         {Name: "a", Listen: three[0], Routes: []string{`"` + three[0], three[1], three[2]}},
+		"no listen":              {Name: "a", Routes: three},
+		"listen alone":           {Name: "a", Listen: three[0]},
+		"a random port":          {Name: "a", Listen: "127.0.0.1:0", Routes: three},
+		"a route twice":          {Name: "a", Listen: three[0], Routes: []string{three[0], three[1], three[1]}},
+		"a route without port":   {Name: "a", Listen: three[0], Routes: []string{three[0], three[1], "127.0.0.1"}},
+		"member and leaf":        {Name: "a", Listen: three[0], Routes: three, Hub: three},
+		"leaf of a leaf":         {Hub: three, Leafs: three[0]},
+		"a hub without port":     {Hub: []string{"h"}},
 	} {
 		startError(t, name, cfg, embedded.ErrConfig)
 	}

@@ -42,27 +42,35 @@ const (
 type Config struct {
 	// Addr is HOST:PORT for clients. Default: a free port of 127.0.0.1. Port 0 is a free port, too. An
 	// empty host means all interfaces. With [None] there is no listener. An address beyond loopback
-	// requires authentication and TLS.
+	// requires authentication and TLS. With the Credentials of [Init], the default is the port that
+	// was given to Init, on all interfaces. A member of a cluster cannot have None.
 	Addr string
 
 	// StoreDir is the directory for the streams. It is created if it does not exist. Default: a
 	// private temporary directory, which Shutdown removes.
 	StoreDir string
 
-	// Name is the server's name, without spaces. Default: a random name. A member of a cluster needs a
-	// unique name, and the name of a member that was removed must never be used again.
+	// Name is the server's name, without spaces. Default for a standalone server: a random name.
+	//
+	// A member of a cluster needs a unique name, which its store records: another one is refused with
+	// [ErrStoreName]. The default is the recorded name while Routes are unchanged, and otherwise the
+	// host name and the port of Listen, such as "a-6222". Never use the name of a removed member again.
 	Name string
 
 	// Cluster is the name of the cluster. Default "fabric". Servers with different cluster names
 	// refuse each other.
 	Cluster string
 
-	// Listen is HOST:PORT for the other members of the cluster.
+	// Listen is HOST:PORT for the other members of the cluster. With the Credentials of [Init], the
+	// default is the port of Routes, on all interfaces.
 	Listen string
 
 	// Routes are the Listen addresses of all members of the cluster, including this one. A standalone
-	// server has at most one, and a cluster has three or five. All members must be running for the first
+	// server has none, and a cluster has three or five. All members must be running for the first
 	// start; after that, a majority is enough. To turn a standalone server into a cluster, use [Migrate].
+	//
+	// A single route is not a seed: the server is standalone, and logs a warning. With the Credentials
+	// of [Init], it is refused.
 	Routes []string
 
 	// Leafs is HOST:PORT for leaf nodes. If it is set, the server's JetStream has the name Domain.
@@ -79,9 +87,13 @@ type Config struct {
 
 	// Credentials is the path of a JSON file with the user and password for clients, and the passwords of
 	// the user "system" and of the other servers. If the file does not exist, the server creates it with
-	// random passwords, readable only by the current user. A file that other users can read is refused. The
+	// random passwords, readable only by the current user. A file that every user can read is refused. The
 	// servers of a cluster and its leaf nodes need the same file. Default: credentials.json in StoreDir.
-	// In-process connections need no credentials. The file is not used if Options sets up authentication.
+	// In-process connections need no credentials. The passwords are not used if Options sets up
+	// authentication, for more than the system account.
+	//
+	// The file that [Init] writes also has a certificate authority. The server then issues its own
+	// certificate, unless TLS, CertFile or Options provides one.
 	Credentials string
 
 	// TLS is used by every listener. Between servers, both sides must present a certificate, which is
@@ -101,7 +113,7 @@ type Config struct {
 	Insecure bool
 
 	// Logger receives the server's log. Debug messages are on if the logger has them enabled when the
-	// server starts. Default: none.
+	// server starts. Default: none, except that warnings about unsafe settings go to [slog.Default].
 	Logger *slog.Logger
 
 	// Options is called last and may change any option of the server, such as authentication, TLS and
@@ -117,6 +129,27 @@ func (cfg Config) logger() *slog.Logger {
 		return slog.New(slog.DiscardHandler)
 	}
 	return cfg.Logger
+}
+
+// warningLogger returns the logger for warnings that must not be discarded for lack of a Logger.
+func (cfg Config) warningLogger() *slog.Logger { return cmp.Or(cfg.Logger, slog.Default()) }
+
+// withDefaults checks the routes, and fills in what follows from the credentials.
+func (cfg Config) withDefaults() (Config, error) {
+	cfg.Routes = trimAll(cfg.Routes)
+	cfg.Hub = trimAll(cfg.Hub)
+
+	initFile, err := cfg.readInitFile()
+	if err != nil {
+		return cfg, err
+	}
+	if err := cfg.checkRoutes(initFile); err != nil {
+		return cfg, err
+	}
+	if initFile == nil {
+		return cfg, nil
+	}
+	return cfg.withInitDefaults(initFile)
 }
 
 // options translates the Config, except for the credentials. A listener without a host is put on
@@ -169,6 +202,9 @@ func (cfg Config) options() (*server.Options, error) {
 	}
 	if cfg.Options != nil {
 		cfg.Options(o)
+	}
+	if o.DontListen && isClusterMember(o) { // nats-server would never open its routes
+		return nil, fmt.Errorf("%w: a member of a cluster needs a client listener; set Addr (--addr) to %s:0 instead of %q", ErrConfig, loopback, None)
 	}
 	o.NoSigs = true
 	for _, host := range []*string{

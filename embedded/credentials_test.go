@@ -95,7 +95,7 @@ func TestBadCredentials(t *testing.T) {
 		mode os.FileMode
 		want string
 	}{
-		"readable by others": {`{"user":"u","password":"` + canary + `","system_password":"x","cluster_password":"y"}`, 0o640, "others may read"},
+		"readable by others": {`{"user":"u","password":"` + canary + `","system_password":"x","cluster_password":"y"}`, 0o644, "others may read"},
 		"no JSON":            {"{\n" + `"password":"` + canary, 0o600, "not valid JSON (line 2)"},
 		"no password":        {`{"user":"u","system_password":"` + canary + `","cluster_password":"y"}`, 0o600, "lacks"},
 		"the system's user":  {`{"user":"system","password":"` + canary + `","system_password":"x","cluster_password":"y"}`, 0o600, "lacks"},

@@ -6,7 +6,7 @@
 //		return err
 //	}
 //	defer srv.Shutdown(ctx)
-//	node, err := fabric.Join(ctx, fabric.Config{Cluster: "shop", URL: srv.ClientURL()})
+//	node, err := fabric.Join(ctx, fabric.Config{Cluster: "shop", NATS: []nats.Option{nats.InProcessServer(srv)}})
 //
 // To clients, an embedded server is an ordinary NATS server. Other processes connect to [Server.ClientURL],
 // which contains a random password by default. If you save the URL with package fabric/login, the same
@@ -21,6 +21,9 @@
 // five servers with the same [Config.Routes] form a cluster, which is available while a majority of them is
 // running. A leaf node has a [Config.Hub]: it stores nothing, and connects its clients to the hub's
 // servers. With leaf nodes, every process can run a server of its own.
+//
+// For a cluster, or a server that other hosts use, call [Init] once. It writes the passwords and a
+// private certificate authority, so that every server needs only Credentials, Routes and StoreDir.
 //
 // # Guarantees
 //
@@ -59,11 +62,13 @@
 //
 // If a member is permanently gone, remove it with [RemovePeer], and never use its name again. If two of
 // three members are lost, the third serves reads and refuses writes until one of them is back.
+// If neither comes back, [Migrate] copies the third one's store to a new cluster.
 //
 // A cluster deletes streams that it does not know. So a cluster member refuses the store of a standalone
 // server with an error wrapping [ErrStoreMode], and a standalone server refuses a member's store in the
 // same way. Use [Migrate] or "fabric-node server migrate" to copy the streams of a standalone server to a
-// cluster.
+// cluster. For the same reason, a member refuses the store of a member with another name, with an
+// error wrapping [ErrStoreName]. A refused store is left unchanged.
 //
 // # Concurrency
 //

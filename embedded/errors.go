@@ -21,6 +21,9 @@ var (
 	// round. Starting would delete streams: either those in the store, or those created there later.
 	// [Migrate] copies a standalone server's streams to a cluster.
 	ErrStoreMode = errdefs.ErrStoreMode
+	// ErrStoreName means that a cluster member was given the store of a member with another name, or
+	// of one that was removed. Starting would delete the streams in the store.
+	ErrStoreName = errdefs.ErrStoreName
 	// ErrAddrInUse means that another program listens on the address.
 	ErrAddrInUse = errdefs.ErrAddrInUse
 	// ErrStart means that the server failed to start, or that the context ended first.

@@ -109,14 +109,7 @@ func (s *Server) describeMissing(ctx context.Context, srv *server.Server) string
 		addrs, what = s.cfg.Hub, "a hub"
 	}
 	silent := unreachableAddrs(ctx, addrs)
-	var here []string
-	if routes, err := srv.Routez(nil); err == nil {
-		for _, r := range routes.Routes {
-			here = append(here, r.RemoteName)
-		}
-	}
-	slices.Sort(here)
-	here = slices.Compact(here)
+	here := connectedPeers(srv)
 	switch {
 	case len(s.cfg.Hub) > 0 && len(silent) == len(addrs):
 		return what + " at " + strings.Join(silent, ", ")
@@ -129,6 +122,23 @@ func (s *Server) describeMissing(ctx context.Context, srv *server.Server) string
 			len(addrs)-1-len(here), strings.Join(append(here, s.opts.ServerName), ", "))
 	}
 	return "an election among the members, who are all here"
+}
+
+// connectedPeers returns the sorted names of the other servers to which srv has a route.
+func connectedPeers(srv *server.Server) []string {
+	routes, err := srv.Routez(nil)
+	if err != nil {
+		return nil
+	}
+
+	var names []string
+	for _, r := range routes.Routes {
+		if r.RemoteName != srv.Name() {
+			names = append(names, r.RemoteName)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // unreachableAddrs returns the addresses that do not accept a TCP connection.

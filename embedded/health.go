@@ -3,21 +3,78 @@ package embedded
 import (
 	"errors"
 	"fmt"
+	"slices"
+	"time"
 )
 
-// Health returns nil if the server, its JetStream and all its stream replicas are working, and otherwise
-// the reason. In a rolling restart, restart the next server only when this one is healthy.
+// A server learns that its name is in use when the other server dials it, about once a second.
+const (
+	// duplicateNameDelay is how long after its start a server may still be unaware of a duplicate.
+	duplicateNameDelay = 3 * time.Second
+	// duplicateNameTTL is how long a duplicate counts after its last attempt to connect.
+	duplicateNameTTL = 10 * time.Second
+)
+
+// Health returns nil if the server, its JetStream and all its stream replicas are working, and
+// otherwise the reason. A cluster member must also be a voter, under a name that no other running
+// server has. In a rolling restart, restart the next server only when this one is healthy.
 func (s *Server) Health() error {
-	r := s.current()
-	if !r.srv.Running() {
+	i := s.current()
+	if !i.srv.Running() {
 		return ErrClosed
 	}
-	st := r.srv.Healthz(nil)
-	if st.Status == "ok" {
-		return nil
+	if seen := i.log.duplicateName.Load(); seen != nil && time.Since(*seen) < duplicateNameTTL {
+		return fmt.Errorf("embedded: duplicate name: another server is also called %q; "+
+			"stop the newer one, and give it an empty store and a name of its own", s.Name())
 	}
-	if st.Error == "" {
+
+	switch st := i.srv.Healthz(nil); {
+	case st.Error != "":
+		return errors.New("embedded: " + st.Error)
+	case st.Status != "ok":
 		return fmt.Errorf("embedded: the server is %s", st.Status)
 	}
-	return errors.New("embedded: " + st.Error)
+	if len(s.cfg.Routes) > 1 && s.opts.JetStream {
+		if err := s.checkMembership(i); err != nil {
+			return err
+		}
+	}
+
+	s.wasHealthy.Store(true)
+	return nil
+}
+
+// checkMembership covers the cases in which nats-server calls a cluster member healthy although it
+// adds no redundancy.
+func (s *Server) checkMembership(i *instance) error {
+	allConnected := len(connectedPeers(i.srv)) >= len(s.cfg.Routes)-1
+	since := i.log.upSince.Load()
+	justStarted := since == nil || time.Since(*since) < duplicateNameDelay
+	if justStarted && !allConnected {
+		return errors.New("embedded: the server is still connecting to the other members")
+	}
+
+	stored, err := inspectStore(s.store.dir)
+	if err != nil {
+		return err
+	}
+	voters, err := readPeerList(stored.metaGroupDir)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrStore, err)
+	}
+	if !slices.Contains(voters, peerID(s.Name())) {
+		return fmt.Errorf("embedded: the cluster has not accepted %q as a voter yet; "+
+			"if that name was removed, start with an empty store and a new name", s.Name())
+	}
+	return nil
+}
+
+// Ready is [Server.Health] until that has passed once, and returns nil from then on. Use it for the
+// readiness of a service that embeds the server. A rolling deploy then waits until this server has
+// its data, but one broken stream does not take all running replicas out of service.
+func (s *Server) Ready() error {
+	if s.wasHealthy.Load() {
+		return nil
+	}
+	return s.Health()
 }

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 )
@@ -14,9 +15,11 @@ import (
 // other way to report that it could not start.
 type serverLogger struct {
 	log   *slog.Logger
-	up    atomic.Bool
 	full  atomic.Bool // a write has failed because the disk was full
 	fatal chan error  // capacity 1; later errors are logged
+
+	upSince       atomic.Pointer[time.Time] // nil until the server accepts connections
+	duplicateName atomic.Pointer[time.Time] // when a server of the same name last connected
 }
 
 var _ server.Logger = (*serverLogger)(nil)
@@ -35,15 +38,20 @@ func (l *serverLogger) Warnf(format string, v ...any) {
 	l.log.Warn(text)
 }
 
-// Errorf also detects a full disk, because nats-server reports that only in its log. It compares texts,
-// because some of the server's errors do not wrap errDiskFull.
+// Errorf also detects a full disk and a duplicate name, because nats-server reports them only in its
+// log. It compares texts, because some of the server's errors do not wrap errDiskFull.
 func (l *serverLogger) Errorf(format string, v ...any) {
 	for _, arg := range v {
 		if err, ok := arg.(error); ok && strings.Contains(err.Error(), errDiskFull.Error()) {
 			l.full.Store(true)
 		}
 	}
-	l.log.Error(fmt.Sprintf(format, v...))
+
+	text := fmt.Sprintf(format, v...)
+	if strings.Contains(format, "Remote server has a duplicate name") {
+		l.duplicateName.Store(new(time.Now()))
+	}
+	l.log.Error(text)
 }
 
 // Fatalf is called with locks of the server held.
@@ -54,7 +62,7 @@ func (l *serverLogger) Fatalf(format string, v ...any) {
 			err.cause = cause
 		}
 	}
-	if !l.up.Load() {
+	if l.upSince.Load() == nil {
 		select {
 		case l.fatal <- err:
 			return

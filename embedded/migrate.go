@@ -28,12 +28,16 @@ const (
 	codeNoPeers     = jetstream.ErrorCode(server.JSClusterNoPeersErrF)
 )
 
-// Migrate copies every stream in the store of a standalone server to the servers that to is connected to,
+// Migrate copies every stream in the store of a stopped server to the servers that to is connected to,
 // with the given number of replicas. Messages keep their sequence numbers, and consumers keep their
 // positions. Migrate returns the names of the streams that it copied.
 //
 // Migrate reads the store through a private in-process server. The store is not modified, and serves as the
 // backup. No other server may use it meanwhile, and no member of a fabric may be running.
+//
+// The store may be that of a cluster member, if the cluster has lost its majority or its names.
+// Migrate then works on a temporary copy. The newest writes of the old cluster may be missing, so
+// raise the fencing tokens before any service starts. The old servers must never run again.
 //
 // The error wraps [ErrStore] if store is not a directory with streams. If some streams cannot be read,
 // because they belong to other accounts or are damaged, the error names them and nothing is copied. If a
@@ -43,11 +47,23 @@ const (
 // If a stream already exists at the destination, Migrate returns an error and does not change that stream.
 // To retry after an error, first delete the streams that were copied.
 func Migrate(ctx context.Context, store string, to *nats.Conn, replicas int) (names []string, err error) {
-	kept, err := storedStreams(store)
+	stored, err := inspectSource(store)
 	if err != nil {
 		return nil, err
 	}
-	src, err := Start(ctx, Config{Addr: None, StoreDir: store})
+
+	dir := store
+	if stored.ofMember() {
+		if dir, err = os.MkdirTemp("", "natsfabric-migrate-"); err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrStore, err)
+		}
+		defer os.RemoveAll(dir)
+		if err := copyAsStandalone(ctx, store, dir, stored.streams); err != nil {
+			return nil, err
+		}
+	}
+
+	src, err := Start(ctx, Config{Addr: None, StoreDir: dir})
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +77,7 @@ func Migrate(ctx context.Context, store string, to *nats.Conn, replicas int) (na
 	if err != nil {
 		return nil, err
 	}
-	all, err := recoveredStreams(ctx, js, store, kept)
+	all, err := recoveredStreams(ctx, js, store, stored.streams)
 	if err != nil {
 		return nil, err
 	}
@@ -77,19 +93,19 @@ func Migrate(ctx context.Context, store string, to *nats.Conn, replicas int) (na
 	return names, nil
 }
 
-// storedStreams returns the streams in a store, or an error if there are none.
-func storedStreams(store string) ([]storedStream, error) {
+// inspectSource describes the store to migrate from, or returns an error if it has no streams.
+func inspectSource(store string) (storeContents, error) {
 	if store == "" {
-		return nil, fmt.Errorf("%w: no directory to migrate from", ErrStore)
+		return storeContents{}, fmt.Errorf("%w: no directory to migrate from", ErrStore)
 	}
 	if _, err := os.Stat(store); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrStore, err)
+		return storeContents{}, fmt.Errorf("%w: %w", ErrStore, err)
 	}
-	kept, _, err := inspectStore(store)
-	if err == nil && len(kept) == 0 {
+	stored, err := inspectStore(store)
+	if err == nil && len(stored.streams) == 0 {
 		err = fmt.Errorf("%w: %s has no streams: it is not the store of a server, or was never used", ErrStore, store)
 	}
-	return kept, err
+	return stored, err
 }
 
 // recoveredStreams returns the names of the streams that the server has recovered from the store. It

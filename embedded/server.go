@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/errno"
+	"github.com/natsfabric/natsfabric/internal/servercreds"
 )
 
 // readyPollInterval is how often a starting server is checked for readiness.
@@ -30,12 +32,13 @@ const addrInUseTimeout = 5 * time.Second
 // safe for concurrent use.
 type Server struct {
 	cfg   Config
-	opts  *server.Options // the options for every instance
-	creds *credentials    // nil: the server does not use our credentials
+	opts  *server.Options   // the options for every instance
+	creds *servercreds.File // nil: the server does not use our credentials
 	store *store
 	url   string
 
 	certificate *certificateReloader // nil without Config.CertFile
+	wasHealthy  atomic.Bool          // Health has passed
 
 	stop sync.Once
 	down chan struct{} // closed when the server is down and err is set
@@ -78,10 +81,15 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if certificate != nil {
 		cfg.TLS = certificate.configure(cfg.TLS)
 	}
+	if cfg, err = cfg.withDefaults(); err != nil {
+		return nil, err
+	}
 	opts, err := cfg.options()
 	if err != nil {
 		return nil, err
 	}
+	cfg.warnIfNoClientUsage(opts, certificate)
+
 	st, err := openStore(opts.StoreDir)
 	if err != nil {
 		return nil, err
@@ -105,24 +113,40 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 func start(ctx context.Context, cfg Config, opts *server.Options, st *store) (*Server, error) {
 	s := &Server{cfg: cfg, opts: opts, store: st, down: make(chan struct{})}
 	opts.StoreDir = st.dir
-	if err := st.checkMode(opts.Cluster.Port != 0); err != nil {
+	stored, err := inspectStore(st.dir)
+	if err != nil {
 		return nil, err
 	}
-	var err error
+	if isClusterMember(opts) && opts.ServerName == "" {
+		if opts.ServerName, err = defaultMemberName(opts, stored); err != nil {
+			return nil, err
+		}
+	}
+	if err := checkStore(opts, stored); err != nil {
+		return nil, err
+	}
+
 	if s.creds, err = cfg.requireCredentials(opts, st.dir); err != nil {
 		return nil, err
 	}
 	if err := cfg.checkListeners(ctx, opts); err != nil {
 		return nil, err
 	}
-	if s.instance, err = s.startInstance(ctx); err != nil {
+	if s.instance, err = s.newInstance(ctx); err != nil {
 		return nil, err
 	}
+
+	// Every check has passed. The name must be on disk before the server votes under it.
+	if err := updateMemberRecord(opts, stored.record); err != nil {
+		s.instance.srv.Shutdown()
+		return nil, fmt.Errorf("%w: record the server's name: %w", ErrStore, err)
+	}
+	s.instance.start()
 	if err := s.instance.awaitReady(ctx); err != nil {
 		// If ctx has ended, the store may be closed later, in the background.
 		return s, errors.Join(err, s.Shutdown(ctx))
 	}
-	s.instance.log.up.Store(true)
+	s.instance.log.upSince.Store(new(time.Now()))
 	if !opts.DontListen {
 		s.pinPort()
 		s.url = s.clientURL()
@@ -131,8 +155,8 @@ func start(ctx context.Context, cfg Config, opts *server.Options, st *store) (*S
 	return s, nil
 }
 
-// startInstance creates a nats-server and starts it in the background.
-func (s *Server) startInstance(ctx context.Context) (*instance, error) {
+// newInstance creates a nats-server, which does not open the store until it is started.
+func (s *Server) newInstance(ctx context.Context) (*instance, error) {
 	log := s.cfg.logger()
 	opts := s.opts.Clone()
 	if opts.JetStream && opts.JetStreamMaxStore == maxStore { // Options has not set a limit
@@ -142,6 +166,11 @@ func (s *Server) startInstance(ctx context.Context) (*instance, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
+	if err := s.cfg.checkNoAnonymousUser(s.opts, opts); err != nil {
+		srv.Shutdown()
+		return nil, err
+	}
+
 	if g, ok := s.opts.CustomClientAuthentication.(*authenticator); ok {
 		g.system.Store(srv)
 	}
@@ -149,15 +178,19 @@ func (s *Server) startInstance(ctx context.Context) (*instance, error) {
 		srv:     srv,
 		opts:    opts,
 		log:     &serverLogger{log: log, fatal: make(chan error, 1)},
-		member:  s.opts.Cluster.Port != 0,
+		member:  isClusterMember(opts),
 		started: make(chan struct{}),
 	}
 	srv.SetLoggerV2(r.log, s.opts.Debug || log.Enabled(ctx, slog.LevelDebug), s.opts.Trace, s.opts.TraceVerbose)
-	go func() { // shutdown waits for this goroutine, through started
-		defer close(r.started)
-		srv.Start()
-	}()
 	return r, nil
+}
+
+// start starts the server in the background.
+func (i *instance) start() {
+	go func() { // shutdown waits for this goroutine, through started
+		defer close(i.started)
+		i.srv.Start()
+	}()
 }
 
 // current returns the running instance, or the last one that ran.
@@ -216,7 +249,10 @@ func (s *Server) clientURL() string {
 	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
 		host = loopback
 	}
-	u := url.URL{Scheme: "nats", User: s.creds.userInfo(), Host: net.JoinHostPort(host, strconv.Itoa(s.opts.Port))}
+	u := url.URL{Scheme: "nats", Host: net.JoinHostPort(host, strconv.Itoa(s.opts.Port))}
+	if s.creds != nil {
+		u.User = url.UserPassword(s.creds.User, s.creds.Password)
+	}
 	if s.opts.TLSConfig != nil {
 		u.Scheme = "tls"
 	}
@@ -226,6 +262,9 @@ func (s *Server) clientURL() string {
 // ClientURL returns the URL for clients on this machine, or "" if the server has no listener. If
 // the server uses Credentials, the URL contains the password: do not show it, and use [Server.Addr]
 // for display. The URL stays the same after Shutdown.
+//
+// With TLS, a client of this URL must trust the certificate. This process avoids that by connecting
+// with the option nats.InProcessServer(s).
 func (s *Server) ClientURL() string { return s.url }
 
 // Addr returns the HOST:PORT of ClientURL, or "" if the server has no listener.
@@ -236,6 +275,9 @@ func (s *Server) Addr() string {
 	}
 	return u.Host
 }
+
+// Name returns the server's name: [Config.Name], or its default.
+func (s *Server) Name() string { return s.current().srv.Name() }
 
 // Domain returns the JetStream domain that clients of the server must name, or "" if they need
 // none.
@@ -298,16 +340,17 @@ func (s *Server) restartInstance(ctx context.Context) error {
 		return fmt.Errorf("embedded: restart: %w", context.Cause(ctx))
 	}
 	for began := time.Now(); ; {
-		r, err := s.startInstance(ctx)
+		r, err := s.newInstance(ctx)
 		if err != nil {
 			return err
 		}
+		r.start()
 		s.mu.Lock()
 		s.instance = r
 		s.mu.Unlock()
 		err = r.awaitReady(ctx)
 		if err == nil {
-			r.log.up.Store(true)
+			r.log.upSince.Store(new(time.Now()))
 			r.disk = s.startDiskMonitor(ctx, r)
 			return nil
 		}

@@ -17,8 +17,10 @@ const (
 	jetstreamDir = "jetstream"
 	// streamsDir has a directory for each stream of an account.
 	streamsDir = "streams"
-	// metaDir exists if and only if the server was a member of a cluster. It is below the directory of
-	// the system account.
+	// consumersDir has a directory for each consumer of a stream.
+	consumersDir = "obs"
+	// metaDir has the Raft state of a member of a cluster. It is below the directory of the
+	// system account.
 	metaDir = "_js_/_meta_"
 )
 
@@ -69,53 +71,56 @@ func (st *store) remove() error {
 	return os.RemoveAll(st.dir)
 }
 
-// checkMode refuses a store that the other kind of server has created. A cluster member deletes streams
-// that the cluster does not know, which includes every stream that a standalone server has created. A
-// standalone server on a member's store would also write to streams that the other members have changed in
-// the meantime.
-func (st *store) checkMode(clustered bool) error {
-	streams, member, err := inspectStore(st.dir)
-	if err != nil {
-		return err
-	}
-	switch {
-	case clustered && len(streams) > 0 && !member:
-		return fmt.Errorf("%w: %s holds %d streams of a standalone server, which a member of a cluster would delete; "+
-			"start the cluster on empty stores, and copy the streams with Migrate or fabric-node server migrate",
-			ErrStoreMode, st.dir, len(streams))
-	case !clustered && member:
-		return fmt.Errorf("%w: %s is the store of a member of a cluster: start it with its routes", ErrStoreMode, st.dir)
-	}
-	return nil
-}
-
 // A storedStream is a stream that has a directory in a store.
 type storedStream struct{ account, stream string }
 
-// inspectStore returns the streams in a store, and whether a cluster member created the store.
-func inspectStore(dir string) (streams []storedStream, member bool, err error) {
+// storeContents describes what earlier servers have left in a store.
+type storeContents struct {
+	streams      []storedStream
+	metaGroupDir string        // the path of metaDir, or "" if there is none
+	record       *memberRecord // nil if there is none
+}
+
+func (c storeContents) empty() bool { return len(c.streams) == 0 && c.metaGroupDir == "" }
+
+// ofMember reports whether the store has the data of a cluster member. A member that is removed
+// while it runs deletes its Raft state, but keeps its streams.
+func (c storeContents) ofMember() bool {
+	return c.metaGroupDir != "" || c.record != nil && len(c.streams) > 0
+}
+
+// inspectStore describes the store in dir, without changing it.
+func inspectStore(dir string) (c storeContents, err error) {
+	if c.record, err = readMemberRecord(dir); err != nil {
+		return c, err
+	}
 	root := filepath.Join(dir, jetstreamDir)
 	accounts, err := listSubdirs(root)
 	if err != nil {
-		return nil, false, err
+		return c, err
 	}
+
 	for _, account := range accounts {
-		meta, err := listSubdirs(filepath.Join(root, account, filepath.FromSlash(metaDir)))
+		metaPath := filepath.Join(root, account, filepath.FromSlash(metaDir))
+		meta, err := listSubdirs(metaPath)
 		if err != nil {
-			return nil, false, err
+			return c, err
 		}
-		member = member || meta != nil
+		if meta != nil {
+			c.metaGroupDir = metaPath
+		}
+
 		names, err := listSubdirs(filepath.Join(root, account, streamsDir))
 		if err != nil {
-			return nil, false, err
+			return c, err
 		}
 		for _, name := range names {
 			if !strings.HasPrefix(name, ".") { // the stream is being deleted
-				streams = append(streams, storedStream{account, name})
+				c.streams = append(c.streams, storedStream{account, name})
 			}
 		}
 	}
-	return streams, member, nil
+	return c, nil
 }
 
 // listSubdirs returns the names in a directory, except those of regular files. It returns nil if the

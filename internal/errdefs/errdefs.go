@@ -34,6 +34,7 @@ var (
 	ErrStore        = errors.New("embedded: store directory not usable")
 	ErrStoreInUse   = errors.New("embedded: store directory in use by another server")
 	ErrStoreMode    = errors.New("embedded: store of another kind of server")
+	ErrStoreName    = errors.New("embedded: store of another cluster member")
 	ErrAddrInUse    = errors.New("embedded: address in use")
 )
 

@@ -35,10 +35,13 @@ type httpServer struct {
 	Always bool     // the dashboard reads the fabric even while it has no viewer
 	// OnlyProbes says that the process has no node, and so neither metrics nor a dashboard.
 	OnlyProbes bool
-	dashboard  *web.Page
-	server     *http.Server
-	handler    atomic.Pointer[http.Handler] // nil until the node or server has started
-	ended      chan struct{}                // closed when the server has stopped
+	// ServerReady is a further condition of /readyz for a node with an embedded server, or nil.
+	ServerReady func() error
+
+	dashboard *web.Page
+	server    *http.Server
+	handler   atomic.Pointer[http.Handler] // nil until the node or server has started
+	ended     chan struct{}                // closed when the server has stopped
 }
 
 func (s *httpServer) Bind(fs *pflag.FlagSet) {
@@ -124,7 +127,8 @@ func (s *httpServer) serveNode(ctx context.Context, a *App, node *fabric.Node) (
 		return err
 	}
 	mux := http.NewServeMux()
-	probes := probe.Handler(ctx, node)
+	probes := &probe.Process{Ready: s.ServerReady}
+	probes.SetNode(ctx, node)
 	for _, path := range []string{"/livez", "/readyz", "/leader"} {
 		mux.Handle(path, probes)
 	}

@@ -1,0 +1,103 @@
+package embedded
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+
+	"github.com/minio/highwayhash"
+	"github.com/nats-io/nats-server/v2/server"
+
+	"github.com/natsfabric/natsfabric/internal/lockfile"
+)
+
+// IsMemberStore reports whether dir is the store of a cluster member. Such a store may lack the
+// newest writes of its cluster: see [Migrate].
+func IsMemberStore(dir string) (bool, error) {
+	stored, err := inspectStore(dir)
+	return stored.ofMember(), err
+}
+
+// copyAsStandalone copies the streams of a member's store to the directory to, so that a standalone
+// server can open them. It leaves out the Raft logs, whose last entries may not be committed.
+func copyAsStandalone(ctx context.Context, from, to string, streams []storedStream) error {
+	lock, err := lockfile.Open(filepath.Join(from, lockName))
+	if errors.Is(err, lockfile.ErrHeld) {
+		return fmt.Errorf("%w: %w; stop all old servers first", ErrStoreInUse, err)
+	}
+	if err == nil { // a read-only copy cannot be locked
+		defer lock.Close()
+	}
+
+	for _, s := range streams {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		path := filepath.Join(jetstreamDir, s.account, streamsDir, s.stream)
+		source, target := filepath.Join(from, path), filepath.Join(to, path)
+		if err := os.CopyFS(target, os.DirFS(source)); err != nil {
+			return fmt.Errorf("%w: make a temporary copy of %s: %w; TMPDIR needs space for the whole store", ErrStore, source, err)
+		}
+		if err := reduceToOneReplica(target, s.stream); err != nil {
+			return fmt.Errorf("%w: %s is damaged or encrypted: %w; delete that directory to skip the stream", ErrStore, source, err)
+		}
+	}
+	return nil
+}
+
+// reduceToOneReplica changes the stream in dir and its consumers, because a standalone server
+// ignores those with several replicas.
+func reduceToOneReplica(dir, stream string) error {
+	consumers, err := listSubdirs(filepath.Join(dir, consumersDir))
+	if err != nil {
+		return err
+	}
+	for _, consumer := range consumers {
+		// With 0, a consumer has as many replicas as its stream. One without a configuration was
+		// being created or deleted.
+		err := rewriteReplicas(filepath.Join(dir, consumersDir, consumer), stream+"/"+consumer, 0)
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+	}
+	return rewriteReplicas(dir, stream, 1)
+}
+
+// rewriteReplicas edits a stored configuration that has several replicas, and updates its checksum,
+// which is keyed by name. The format is private to nats-server; TestMigrateFromAMember pins it.
+func rewriteReplicas(dir, name string, replicas int) error {
+	path := filepath.Join(dir, server.JetStreamMetaFile)
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	var config map[string]json.RawMessage
+	if err := json.Unmarshal(text, &config); err != nil {
+		return err
+	}
+	if old, _ := strconv.Atoi(string(config["num_replicas"])); old <= 1 {
+		return nil
+	}
+
+	config["num_replicas"] = json.RawMessage(strconv.Itoa(replicas))
+	if text, err = json.Marshal(config); err != nil {
+		return err
+	}
+	key := sha256.Sum256([]byte(name))
+	hash, err := highwayhash.New64(key[:])
+	if err != nil {
+		return err
+	}
+	hash.Write(text)
+
+	return errors.Join(
+		os.WriteFile(path, text, 0o600),
+		os.WriteFile(filepath.Join(dir, server.JetStreamMetaFileSum), hex.AppendEncode(nil, hash.Sum(nil)), 0o600),
+	)
+}

@@ -1,0 +1,117 @@
+package embedded
+
+// This file has the checks that keep a start from deleting data or splitting a fabric. They run
+// before nats-server opens the store, and write nothing.
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/nats-io/nats-server/v2/server"
+
+	"github.com/natsfabric/natsfabric/internal/servercreds"
+)
+
+// checkRoutes refuses malformed routes, and reports a standalone server that was probably meant to
+// be in a cluster. initFile is nil unless the credentials come from [Init].
+func (cfg Config) checkRoutes(initFile *servercreds.File) error {
+	isSeparator := func(r rune) bool { return r == ',' || r == ';' || unicode.IsSpace(r) }
+	for _, route := range cfg.Routes {
+		if len(strings.FieldsFunc(route, isSeparator)) > 1 {
+			return fmt.Errorf("%w: one route has several addresses; give Routes one element for each, or separate --routes by commas", ErrConfig)
+		}
+	}
+	if len(cfg.Routes) > 1 {
+		_, err := remoteURLs("nats-route", cfg.Routes)
+		return err
+	}
+
+	// With NAT or late DNS, a server cannot tell whether a single route is its own address.
+	const advice = "for a cluster, list all 3 or 5 servers in Routes (--routes), this one included"
+	singleRoute := len(cfg.Routes) == 1 && cfg.Routes[0] != ""
+	switch {
+	case singleRoute && initFile != nil:
+		return fmt.Errorf("%w: a single route forms no cluster; %s; for a standalone server, list none", ErrConfig, advice)
+	case singleRoute:
+		cfg.warningLogger().Warn("a single route forms no cluster, so this server is standalone and has its own leaders; " + advice)
+	case initFile != nil && len(initFile.Addrs) >= 3 && len(cfg.Hub) == 0:
+		cfg.warningLogger().Warn("the credentials name several hosts, but this server is standalone and has its own leaders; " + advice)
+	}
+	return nil
+}
+
+func isClusterMember(o *server.Options) bool { return o.Cluster.Port != 0 }
+
+// defaultMemberName returns the name of a cluster member that was given none. The recorded name
+// applies only with the recorded routes. With other routes the store may be a copy, and two servers
+// that vote under one name can form two majorities.
+func defaultMemberName(o *server.Options, stored storeContents) (string, error) {
+	if stored.ofMember() && stored.record != nil && slices.Equal(stored.record.Routes, routeAddrs(o)) {
+		return stored.record.Name, nil
+	}
+
+	host, err := os.Hostname()
+	if err != nil {
+		return "", fmt.Errorf("%w: set Name (--name), because the host name is unknown: %w", ErrConfig, err)
+	}
+	return host + "-" + strconv.Itoa(o.Cluster.Port), nil
+}
+
+// checkStore refuses a store that belongs to another server. A cluster member deletes every stream
+// that the cluster has not assigned to its name. A standalone server on a member's store would
+// write to streams that the other members have changed in the meantime.
+func checkStore(o *server.Options, stored storeContents) error {
+	switch {
+	case !isClusterMember(o) && stored.ofMember():
+		return fmt.Errorf("%w: %s is the store of a member of a cluster: start it with its routes", ErrStoreMode, o.StoreDir)
+	case !isClusterMember(o) || stored.empty():
+		return nil
+	case !stored.ofMember():
+		return fmt.Errorf("%w: %s holds %d streams of a standalone server, which a member of a cluster would delete; "+
+			"start the cluster on empty stores, and copy the streams with Migrate or fabric-node server migrate",
+			ErrStoreMode, o.StoreDir, len(stored.streams))
+	case stored.metaGroupDir == "":
+		return fmt.Errorf("%w: %s belongs to %q, which was removed from its cluster; start with an empty store and a new Name (--name)",
+			ErrStoreName, o.StoreDir, stored.record.Name)
+	case stored.record == nil:
+		return checkNameInPeerList(o, stored)
+	}
+	return checkRecordedName(o, stored.record)
+}
+
+func checkRecordedName(o *server.Options, record *memberRecord) error {
+	if o.ServerName == record.Name {
+		return nil
+	}
+
+	owner := strconv.Quote(record.Name)
+	if !slices.Equal(record.Routes, routeAddrs(o)) {
+		owner += ", which had the routes " + strings.Join(record.Routes, ",")
+	}
+	return fmt.Errorf("%w: %s belongs to %s, and starting it as %q would delete its streams; "+
+		"if this is that server, set Name (--name) to %q; give a new server an empty store, never a copy",
+		ErrStoreName, o.StoreDir, owner, o.ServerName, record.Name)
+}
+
+// checkNameInPeerList checks a member's store that has no record. The peer list shows whether the
+// name is that of some member, but not of which.
+func checkNameInPeerList(o *server.Options, stored storeContents) error {
+	peers, err := readPeerList(stored.metaGroupDir)
+	neverJoined := len(stored.streams) == 0 && len(peers) <= 1
+	if neverJoined || slices.Contains(peers, peerID(o.ServerName)) {
+		return nil
+	}
+
+	const lastResort = "copy the streams to a new cluster with Migrate or fabric-node server migrate"
+	if err != nil {
+		return fmt.Errorf("%w: cannot check the server's name: %w; if the other servers are healthy, start with an empty store; otherwise %s",
+			ErrStore, err, lastResort)
+	}
+	return fmt.Errorf("%w: the cluster of %s has no member %q, and starting under that name would delete the streams; "+
+		"set Name (--name) to the server's previous name, by default its previous host name followed by -%d; if that is lost, %s",
+		ErrStoreName, o.StoreDir, o.ServerName, o.Cluster.Port, lastResort)
+}

@@ -1,0 +1,52 @@
+// Package atomicfile writes small files so that a reader sees all of the new content or none of it,
+// even after a power failure.
+package atomicfile
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+)
+
+// Create writes a new file. If path exists, the error wraps [fs.ErrExist], so only one of several
+// concurrent callers succeeds.
+func Create(path string, data []byte, mode fs.FileMode) error {
+	return write(path, data, mode, os.Link)
+}
+
+// Replace writes a file, whether or not path exists.
+func Replace(path string, data []byte, mode fs.FileMode) error {
+	return write(path, data, mode, os.Rename)
+}
+
+// write syncs data to a temporary file, which install then makes available as path.
+func write(path string, data []byte, mode fs.FileMode, install func(from, to string) error) error {
+	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name())
+
+	_ = f.Chmod(mode) // some volumes have fixed modes; otherwise a failure leaves the file private
+	_, err = f.Write(data)
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	if err := install(f.Name(), path); err != nil {
+		return err
+	}
+	return syncDir(filepath.Dir(path))
+}
+
+func syncDir(path string) error {
+	if runtime.GOOS == "windows" { // Windows cannot sync a directory
+		return nil
+	}
+	dir, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
+}

@@ -1,0 +1,96 @@
+// Package servercreds declares the credentials file that embedded servers share: their passwords,
+// and optionally a private certificate authority.
+package servercreds
+
+import (
+	"bytes"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"runtime"
+
+	"github.com/natsfabric/natsfabric/internal/atomicfile"
+	"github.com/natsfabric/natsfabric/internal/smallfile"
+)
+
+const (
+	// SystemUser is the name of the user that has the password File.System.
+	SystemUser = "system"
+	clientUser = "fabric"
+	// maxFileSize limits the size of the file, because the path may name the wrong file.
+	maxFileSize = 64 << 10
+)
+
+// A File is the content of a credentials file. Printing it shows no secrets.
+type File struct {
+	User     string `json:"user"`
+	Password string `json:"password"`
+	System   string `json:"system_password"`
+	Cluster  string `json:"cluster_password"`
+
+	// CA has the certificates of the trusted authorities, and CAKey the key of the first, as PEM.
+	CA    string `json:"ca,omitempty"`
+	CAKey string `json:"ca_key,omitempty"`
+	// Addrs has each HOST:PORT at which clients reach the servers.
+	Addrs []string `json:"hosts,omitempty"`
+}
+
+func (File) String() string   { return "credentials" }
+func (File) GoString() string { return "credentials" }
+
+// New returns random passwords, without an authority.
+func New() *File {
+	return &File{User: clientUser, Password: rand.Text(), System: rand.Text(), Cluster: rand.Text()}
+}
+
+// ReadOrCreate reads the file at path, and creates it first with [New] if it does not exist.
+func ReadOrCreate(path string) (*File, error) {
+	f, err := Read(path)
+	if !errors.Is(err, fs.ErrNotExist) {
+		return f, err
+	}
+
+	text, err := json.MarshalIndent(New(), "", "  ")
+	if err != nil {
+		return nil, err
+	}
+	err = atomicfile.Create(path, append(text, '\n'), 0o600)
+	if err != nil && !errors.Is(err, fs.ErrExist) { // another server may have created it meanwhile
+		return nil, err
+	}
+	return Read(path)
+}
+
+// Read reads the file at path. It refuses a file that every user may access. Access by the file's
+// group is allowed, because that is how Kubernetes gives a volume to a pod without root.
+func Read(path string) (*File, error) {
+	st, err := os.Stat(path)
+	if err != nil {
+		return nil, err
+	}
+	switch {
+	case !st.Mode().IsRegular() || st.Size() > maxFileSize:
+		return nil, fmt.Errorf("%s is not a file of credentials", path)
+	case st.Mode().Perm()&0o007 != 0 && runtime.GOOS != "windows":
+		return nil, fmt.Errorf("%s has mode %04o: others may read it; set 0600, or 0440 for a group", path, st.Mode().Perm())
+	}
+	text, err := smallfile.ReadText(path)
+	if err != nil {
+		return nil, err
+	}
+
+	// The decoder's message is dropped, because it could quote part of a password.
+	f := &File{}
+	err = json.Unmarshal(text, f)
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		return nil, fmt.Errorf("%s is not valid JSON (line %d)", path, 1+bytes.Count(text[:syntax.Offset], []byte("\n")))
+	}
+	complete := f.User != "" && f.Password != "" && f.System != "" && f.Cluster != ""
+	if err != nil || !complete || f.User == SystemUser {
+		return nil, fmt.Errorf("%s lacks user, password, system_password or cluster_password; use the servers' file, not a client's", path)
+	}
+	return f, nil
+}
