@@ -18,13 +18,14 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// ErrConfig means that the [Config] lacks a connection or a valid fabric name.
+// ErrConfig means that the [Config] lacks a connection or a valid fabric name, or has an invalid [Scope].
 var ErrConfig = errors.New("status: invalid config")
 
 // Config selects the fabric to read and the connection to use: that of Node, or else Conn. This package
 // closes neither.
 type Config struct {
 	// Node is a node of the fabric. It cannot be combined with Conn, Control, Cluster, Env, PID or Domain.
+	// The node keeps a copy of the elections and groups, so that later reads fetch only their changes.
 	Node *fabric.Node
 
 	// Conn is a connection for a process that does not join the fabric. If the server enforces permissions,
@@ -42,8 +43,11 @@ type Config struct {
 	// only failed members that are still connected get a request.
 	Ask time.Duration
 
-	// If AllLocks is set, a snapshot lists every lock with all its holders and waiters. That takes one read for each lock.
+	// If AllLocks is set, a snapshot lists every lock with all its holders and waiters.
 	AllLocks bool
+
+	// Only limits the snapshots of [Read] and [Watch] to a part of the fabric. Leave it zero for the history.
+	Only Scope
 
 	// If Follow is set, [History] continues with new events after it has reached the present.
 	Follow bool
@@ -56,6 +60,7 @@ type reader struct {
 	control    *conn.Conn
 	subjects   wire.Subjects
 	bucket     *kv.Bucket
+	records    *recordCache
 	mailStore  *mail.Store
 	roundTrip  atomic.Int64               // the latest round trip time to the bucket, as a time.Duration
 	jobs       bool                       // there are jobs; see readJobs
@@ -77,7 +82,7 @@ func (c Config) newReader() (*reader, error) {
 	}
 	c.Env = cmp.Or(c.Env, fabric.DefaultEnv)
 	c.PID = cmp.Or(c.PID, "status")
-	if err := cmp.Or(names.CheckSpace("cluster", c.Cluster), names.CheckSpace("environment", c.Env), names.CheckPID(string(c.PID))); err != nil {
+	if err := cmp.Or(names.CheckSpace("cluster", c.Cluster), names.CheckSpace("environment", c.Env), names.CheckPID(string(c.PID)), c.Only.check()); err != nil {
 		return nil, errors.Join(ErrConfig, err)
 	}
 	r := &reader{cfg: c, messages: c.Conn, subjects: wire.NewSubjects(c.Cluster, c.Env, string(c.PID))}
@@ -87,6 +92,13 @@ func (c Config) newReader() (*reader, error) {
 	r.bucket = kv.New(r.control.NC, kv.Config{
 		Name: kv.Name(c.Cluster, c.Env), Feed: r.subjects.Feed(), Domain: c.Domain, Denied: r.control.RequestDenied, Logger: silent,
 	})
+	r.records = newRecordCache(r.bucket)
+	if c.Node != nil {
+		keep := func() (any, error) { return r.records, nil }
+		shared, _ := inside.Host(c.Node).Session.Shared("status", keep) // only keep could fail
+		r.records = shared.(*recordCache)
+		r.bucket = r.records.bucket
+	}
 	r.mailStore = mail.New(r.control.NC, mail.Config{
 		Name: kv.Name(c.Cluster, c.Env), Mail: r.subjects.MailAll(), Dead: r.subjects.DeadAll(), Domain: c.Domain,
 		Denied: r.control.RequestDenied, Logger: silent,

@@ -190,7 +190,7 @@ func (r *reader) streamEvents(ctx context.Context, since time.Time, yield func(E
 // bucket cannot be read.
 func (r *reader) addCurrentState(ctx context.Context, b *historyBuilder) {
 	var s snapshot
-	if r.readRecords(ctx, &s, r.readRosters) != nil {
+	if r.readRecords(ctx, &s) != nil {
 		return
 	}
 	f := s.build(r.cfg)

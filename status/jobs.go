@@ -6,7 +6,6 @@ import (
 	"iter"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/natsfabric/natsfabric/election"
@@ -128,17 +127,16 @@ func (r *reader) readJobs(ctx context.Context, s *snapshot) error {
 	}) {
 		return nil
 	}
-	var pausesErr error
-	var wg sync.WaitGroup // both lists share their round trips
-	if !s.past {
-		wg.Go(func() { s.pauses, pausesErr = r.readPauses(ctx) })
+
+	var err error
+	s.jobs, err = readValues(ctx, r.records.jobs, electionrecord.JobValue, s.elections)
+	if err == nil && !s.past {
+		s.pauses, err = r.readPauses(ctx, s.jobs)
 	}
-	entries, err := r.bucket.List(ctx, bucketkey.ElectionValue("*", electionrecord.JobValue))
-	wg.Wait()
-	if err = cmp.Or(err, pausesErr); err != nil {
+	if err != nil {
 		return err
 	}
-	s.jobs = slices.DeleteFunc(entries, func(e kv.Entry) bool { return e.Value == nil })
+
 	r.jobs, r.asked = len(s.jobs) > 0, map[string]uint64{}
 	for _, e := range s.elections {
 		r.asked[e.Key] = e.Rev
@@ -171,8 +169,8 @@ func (s *snapshot) addJobs(f *Fabric) {
 		return
 	}
 	for name, stored := range s.storedJobs() {
-		i := slices.IndexFunc(f.Elections, func(e Election) bool { return e.Name == name })
-		if i < 0 {
+		i, found := slices.BinarySearchFunc(f.Elections, name, func(e Election, name string) int { return strings.Compare(e.Name, name) })
+		if !found {
 			continue
 		}
 		j := jobOf(name, stored, f.Elections[i].PID, f.Time)

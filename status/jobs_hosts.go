@@ -53,7 +53,7 @@ func (r *reader) readFollowers(ctx context.Context, s *snapshot) error {
 	if len(scheduled) == 0 {
 		return nil
 	}
-	all, err := electionrecord.ListFollowers(ctx, r.bucket, "*", s.now)
+	all, err := electionrecord.BulkListFollowers(ctx, r.bucket, r.cfg.Only.namePattern(), s.now)
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (r *reader) allStoreFollowers(ctx context.Context, s *snapshot) (bool, erro
 			keys = append(keys, bucketkey.PIDClaim(bucketkey.PIDOf(key)), key)
 		}
 	}
-	entries, err := r.bucket.GetAll(ctx, keys)
+	entries, err := r.bucket.BulkGet(ctx, keys, bucketkey.AllPIDClaims, bucketkey.AllSessions)
 	if err != nil {
 		return false, err
 	}

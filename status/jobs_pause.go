@@ -8,6 +8,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
+	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
 const (
@@ -19,8 +20,8 @@ const (
 )
 
 // readPauses reads the last pause of each job that has had one.
-func (r *reader) readPauses(ctx context.Context) (map[string]electionrecord.Pause, error) {
-	entries, err := r.bucket.List(ctx, bucketkey.ElectionValue("*", electionrecord.PauseValue))
+func (r *reader) readPauses(ctx context.Context, jobs []kv.Entry) (map[string]electionrecord.Pause, error) {
+	entries, err := readValues(ctx, r.records.pauses, electionrecord.PauseValue, jobs)
 	pauses := map[string]electionrecord.Pause{}
 	for _, e := range entries {
 		if p, err := electionrecord.ParsePause(e); err == nil { // otherwise the hosts log an error, and the job becomes overdue

@@ -8,6 +8,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/names"
 )
@@ -26,9 +27,13 @@ const minShortTerms = 2
 // readPreemptions reads the records of the last preemptions, if an election has had enough terms for a loop: each short
 // term is followed by one of another leader.
 func (r *reader) readPreemptions(ctx context.Context, s *snapshot) (err error) {
-	if slices.ContainsFunc(s.electionRecords, func(v electionRecord) bool { return v.claim.Job == nil && v.claim.Term > 2*minShortTerms }) {
-		s.preemptions, err = r.bucket.List(ctx, bucketkey.ElectionValue("*", electionrecord.PreemptionValue))
+	var claims []kv.Entry
+	for _, v := range s.electionRecords {
+		if v.claim.Job == nil && v.claim.Term > 2*minShortTerms {
+			claims = append(claims, *v.entry)
+		}
 	}
+	s.preemptions, err = readValues(ctx, r.records.preemptions, electionrecord.PreemptionValue, claims)
 	return err
 }
 

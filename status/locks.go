@@ -27,7 +27,8 @@ type Locks struct {
 	LongestWaitSince time.Time `json:"longest_wait_since,omitzero"`
 	// Busiest lists up to 20 locks: those with the most waiters, and then those that have been held for longest.
 	Busiest []Lock `json:"busiest"`
-	// Uncounted is how many records were not read, because a snapshot reads at most 1000. The other fields do not include
+	// Uncounted is how many records were not read, because a snapshot reads about 20,000 at most,
+	// and only 1000 if there are more or if it may not create a consumer. The other fields do not include
 	// them. Some may belong to locks that were released within the last second.
 	Uncounted int `json:"uncounted,omitempty"`
 

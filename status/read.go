@@ -13,6 +13,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
@@ -27,25 +28,28 @@ func Read(ctx context.Context, cfg Config) (*Fabric, error) {
 	if err != nil {
 		return nil, err
 	}
-	return r.read(ctx, r.readRosters, r.addVitals)
+	return r.read(ctx, r.addVitals)
 }
 
-// read takes a snapshot. It calls rosters to get the views and elections, and vitals to add the members'
-// vitals. A watch passes functions that use its caches.
-func (r *reader) read(ctx context.Context, rosters func(context.Context, *snapshot) error, vitals func(context.Context, *Fabric) error) (*Fabric, error) {
+// read takes a snapshot. It calls vitals to add the members' vitals.
+func (r *reader) read(ctx context.Context, vitals func(context.Context, *Fabric) error) (*Fabric, error) {
 	var (
 		s        snapshot
 		counts   mailCounts
-		locks    Locks
+		locks    = Locks{Busiest: []Lock{}}
 		locksErr error
 		err      error
 		wg       sync.WaitGroup
 	)
 	parts, cancelParts := context.WithCancel(ctx)
 	defer cancelParts()
-	wg.Go(func() { counts = r.readMail(parts) })
-	wg.Go(func() { locks, locksErr = r.readLocks(parts) })
-	err = r.readRecords(ctx, &s, rosters)
+	if r.cfg.Only.includes(PartMail) {
+		wg.Go(func() { counts = r.readMail(parts) })
+	}
+	if r.cfg.Only.includes(PartLocks) {
+		wg.Go(func() { locks, locksErr = r.readLocks(parts) })
+	}
+	err = r.readRecords(ctx, &s)
 	if err != nil {
 		cancelParts() // in an outage they would use up the time that explainOutage needs
 	}
@@ -85,39 +89,43 @@ func publicError(err error) error {
 	return err
 }
 
-// readRosters reads the views and the elections.
-func (r *reader) readRosters(ctx context.Context, s *snapshot) error {
-	var (
-		errs [2]error
-		wg   sync.WaitGroup
-	)
-	wg.Go(func() { s.views, errs[0] = r.bucket.List(ctx, bucketkey.AllViews) })
-	wg.Go(func() { s.elections, errs[1] = r.readElections(ctx) })
-	wg.Wait()
-	return cmp.Or(errs[:]...)
+// readViews reads the view of the members, and those of the groups in the scope.
+func (r *reader) readViews(ctx context.Context) ([]kv.Entry, error) {
+	keys := []string{bucketkey.View(bucketkey.MembersRoster)}
+	if only := r.cfg.Only; only.includes(PartGroups) {
+		if only.Name == "" {
+			return r.records.views.List(ctx)
+		}
+		keys = append(keys, bucketkey.View(bucketkey.GroupRoster(only.Name)))
+	}
+	return r.records.views.Select(ctx, keys)
 }
 
-// readElections reads the claims of all elections. There may be thousands, and each takes one request. So
-// it keeps more requests in flight than List does, which lets many of them share a write to the socket.
+// readElections reads the claims of the elections in the scope, except those that were deleted.
 func (r *reader) readElections(ctx context.Context) ([]kv.Entry, error) {
-	keys, err := r.bucket.Keys(ctx, bucketkey.AllElections)
-	if err != nil {
-		return nil, err
+	only := r.cfg.Only
+	switch {
+	case !only.includes(PartElections):
+		return nil, nil
+	case only.Name != "":
+		return r.records.elections.Select(ctx, []string{bucketkey.Election(only.Name)})
 	}
-	slices.Sort(keys) // cheaper than sorting the records later
-	parts := slices.Collect(slices.Chunk(keys, max(len(keys)/16, 256)))
-	entries := make([][]kv.Entry, len(parts))
-	err = kv.Each(ctx, len(parts), func(ctx context.Context, i int) (err error) {
-		entries[i], err = r.bucket.GetAll(ctx, parts[i])
-		return err
-	})
-	return slices.DeleteFunc(slices.Concat(entries...), func(e kv.Entry) bool { return e.Value == nil }), err
+	return r.records.elections.List(ctx)
+}
+
+// readReports reads the reports of the consumer groups in the scope. It takes one request if there
+// are none.
+func (r *reader) readReports(ctx context.Context) ([]kv.Entry, error) {
+	if !r.cfg.Only.includes(PartGroups) {
+		return nil, nil
+	}
+	return r.bucket.BulkList(ctx, consumerecord.ReportKey("*", r.cfg.Only.namePattern()))
 }
 
 // readRecords reads the records of the bucket that a snapshot needs.
-func (r *reader) readRecords(ctx context.Context, s *snapshot, rosters func(context.Context, *snapshot) error) error {
+func (r *reader) readRecords(ctx context.Context, s *snapshot) error {
 	var (
-		errs [6]error
+		errs [7]error
 		wg   sync.WaitGroup // these take one round trip together; readLiveness takes another
 	)
 	wg.Go(func() { errs[0] = r.readClock(ctx, s) })
@@ -125,9 +133,10 @@ func (r *reader) readRecords(ctx context.Context, s *snapshot, rosters func(cont
 	wg.Go(func() {
 		s.coordinatorClaim, errs[2] = r.bucket.Get(ctx, bucketkey.RosterClaim(bucketkey.MembersRoster))
 	})
-	wg.Go(func() { errs[3] = rosters(ctx, s) })
-	wg.Go(func() { s.reports, errs[4] = readReports(ctx, r.bucket) })
-	wg.Go(func() { s.overdue, errs[5] = r.readOverdueWork(ctx) })
+	wg.Go(func() { s.views, errs[3] = r.readViews(ctx) })
+	wg.Go(func() { s.elections, errs[4] = r.readElections(ctx) })
+	wg.Go(func() { s.reports, errs[5] = r.readReports(ctx) })
+	wg.Go(func() { s.overdue, errs[6] = r.readOverdueWork(ctx) })
 	wg.Wait()
 	if err := cmp.Or(errs[:]...); err != nil {
 		if errors.Is(err, kv.ErrNoBucket) {
@@ -194,42 +203,62 @@ func (r *reader) readLiveness(ctx context.Context, s *snapshot) (err error) {
 			fresh = claim.Term > 1 && s.now.Sub(s.coordinatorClaim.Stored) < s.lease*11/10
 		}
 	}
-	keys := s.groupCoordinatorKeys()
+
+	keys := append(s.groupCoordinatorKeys(), s.unlistedKeys()...)
 	if (!s.coordinatorAlive || fresh) && len(s.members.Members) > 0 { // the list may be stale, so check every member's lease
 		s.verifyLeases = true
-		if err := take(r.bucket.List(ctx, bucketkey.AllPIDClaims)); err != nil {
-			return err
-		}
-		if err := take(r.bucket.List(ctx, bucketkey.AllSessions)); err != nil {
-			return err
-		}
-	} else {
-		keys = append(keys, s.unlistedKeys()...)
+		keys = append(keys, s.listedKeys()...)
 	}
-	if err := take(r.bucket.GetAll(ctx, keys)); err != nil {
+	if err := take(r.readClaims(ctx, s, keys)); err != nil {
 		return err
 	}
 	return r.readGroupMembership(ctx, s)
 }
 
+// listedKeys returns the claim and session keys of all processes that a view lists.
+func (s *snapshot) listedKeys() (keys []string) {
+	for _, v := range append([]*roster.View{s.members}, s.groups...) {
+		for _, m := range v.Members {
+			keys = append(keys, bucketkey.PIDClaim(m.PID), bucketkey.Session(m.PID))
+		}
+	}
+	return keys
+}
+
+// readClaims reads keys, which are those of claims and sessions, in any order.
+func (r *reader) readClaims(ctx context.Context, s *snapshot, keys []string) ([]kv.Entry, error) {
+	slices.Sort(keys)
+	cached, keys := r.records.departed.lookUp(s.members.Gone, slices.Compact(keys))
+	entries, err := r.bucket.BulkGet(ctx, keys, bucketkey.AllPIDClaims, bucketkey.AllSessions, bucketkey.AllGroupClaims)
+	if err != nil {
+		return nil, err
+	}
+
+	entries = append(entries, cached...)
+	r.records.departed.replace(s.members.Gone, entries)
+	return entries, nil
+}
+
 // readGroupMembership finds members that have left a group but not the fabric. A group's coordinator
 // removes such members from its view, so only groups without a coordinator need to be read.
 func (r *reader) readGroupMembership(ctx context.Context, s *snapshot) error {
-	s.inGroup = map[string]bool{}
+	var keys []string
 	for _, v := range s.groups {
 		if s.coordinated(v) {
 			continue
 		}
-		entries, err := r.bucket.List(ctx, bucketkey.GroupMember(groupName(v), "*"))
-		if err != nil {
-			return err
-		}
-		for _, e := range entries {
-			record, ok := memberrecord.Parse(e)
-			s.inGroup[e.Key] = ok && !record.Gone
+		for _, m := range v.Members {
+			keys = append(keys, bucketkey.GroupMember(groupName(v), m.PID))
 		}
 	}
-	return nil
+
+	entries, err := r.bucket.BulkGet(ctx, keys, bucketkey.GroupMember("*", "*"))
+	s.inGroup = map[string]bool{}
+	for _, e := range entries {
+		record, ok := memberrecord.Parse(e)
+		s.inGroup[e.Key] = ok && !record.Gone
+	}
+	return err
 }
 
 // viewOf parses a view. It returns an empty view if natsfabric did not write the record.

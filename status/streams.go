@@ -2,7 +2,6 @@ package status
 
 import (
 	"cmp"
-	"context"
 	"maps"
 	"slices"
 	"time"
@@ -99,11 +98,6 @@ type Stuck struct {
 
 // maxStuckKeys limits Stream.Stuck.
 const maxStuckKeys = 20
-
-// readReports reads the reports of the members of all consumer groups. It takes one request if there are none.
-func readReports(ctx context.Context, bucket *kv.Bucket) ([]kv.Entry, error) {
-	return bucket.List(ctx, consumerecord.ReportKey("*", "*"))
-}
 
 // streamsOf sums up the reports of each group's current members. If no member has one, it uses the group's latest report. It
 // needs f.Groups.

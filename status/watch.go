@@ -4,17 +4,15 @@ import (
 	"context"
 	"fmt"
 	"iter"
-	"maps"
 	"reflect"
-	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/wake"
 )
 
 const (
@@ -53,19 +51,17 @@ func Watch(ctx context.Context, cfg Config) iter.Seq2[*Fabric, error] {
 			yield(nil, err)
 			return
 		}
-		w := watch{reader: r, vitals: vitalsPoller{reader: r}, views: map[string]kv.Entry{}, elections: map[string]kv.Entry{}}
+		w := watch{reader: r, vitals: vitalsPoller{reader: r}}
 		if err := w.run(ctx, yield); err != nil {
 			yield(nil, fmt.Errorf("watch %s/%s: %w", r.cfg.Cluster, r.cfg.Env, err))
 		}
 	}
 }
 
-// A watch caches the views and elections, which rarely change, so that it does not read them for every
-// snapshot.
+// A watch takes a snapshot when the feed reports a change of a view or an election, and otherwise polls.
 type watch struct {
 	*reader
-	vitals           vitalsPoller
-	views, elections map[string]kv.Entry
+	vitals vitalsPoller
 }
 
 // run yields snapshots until an error occurs. It returns nil if the caller has left the loop.
@@ -73,16 +69,16 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 	defer w.vitals.wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	views, err := w.bucket.Watch(ctx, bucketkey.AllViews)
-	if err != nil {
-		return err
+
+	changed := wake.NewSignal()
+	for _, pattern := range []string{bucketkey.AllViews, bucketkey.AllElections} {
+		stop, err := w.bucket.OnChange(pattern, changed.Set)
+		if err != nil {
+			return err
+		}
+		defer stop()
 	}
-	defer views.Close()
-	elections, err := w.bucket.Watch(ctx, bucketkey.AllElections)
-	if err != nil {
-		return err
-	}
-	defer elections.Close()
+
 	nc := w.control.NC
 	changes := nc.StatusChanged(nats.CONNECTED, nats.RECONNECTING, nats.CLOSED)
 	defer nc.RemoveStatusListener(changes)
@@ -91,53 +87,40 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 	var last *Fabric // the last snapshot that was yielded; nil if the next one must be yielded in any case
 	var away error   // the last error that was yielded; nil if a snapshot has followed it
 	asked := time.Now()
-	var paid time.Time        // the token bucket: when the next snapshot would be due at the average rate
-	var behindSince time.Time // since when the cached records have been incomplete; zero if they are not
+	var paid time.Time // the token bucket: when the next snapshot would be due at the average rate
 	for {
-		viewsRead, electionsRead := applyChanges(views, w.views), applyChanges(elections, w.elections)
-		cached := viewsRead && electionsRead
-		if cached {
-			behindSince = time.Time{}
-		} else if behindSince.IsZero() {
-			behindSince = time.Now()
+		f, err := w.readSnapshot(ctx)
+		switch {
+		case ctx.Err() != nil:
+		case err != nil && (away == nil || outageCode(err) != "" && outageCode(err) != outageCode(away)):
+			away, last = err, nil
+			if !yield(nil, err) {
+				return nil
+			}
+		case err == nil && !f.equalExceptTime(last):
+			away, last = nil, f
+			if due := time.Now().Add(-snapshotBurst * snapshotInterval); paid.Before(due) {
+				paid = due
+			}
+			paid = paid.Add(snapshotInterval)
+			if !yield(f, nil) {
+				return nil
+			}
 		}
-		// The cache cannot catch up while the bucket has no leader. So after a while, read without it, to find that out.
-		if wait := pollInterval - time.Since(behindSince); wait > 0 && nc.IsConnected() {
-			timer.Reset(wait)
-		} else {
-			f, err := w.readSnapshot(ctx, cached)
-			switch {
-			case ctx.Err() != nil:
-			case err != nil && (away == nil || outageCode(err) != "" && outageCode(err) != outageCode(away)):
-				away, last = err, nil
-				if !yield(nil, err) {
-					return nil
-				}
-			case err == nil && !f.equalExceptTime(last):
-				away, last = nil, f
-				if due := time.Now().Add(-snapshotBurst * snapshotInterval); paid.Before(due) {
-					paid = due
-				}
-				paid = paid.Add(snapshotInterval)
-				if !yield(f, nil) {
-					return nil
-				}
-			}
-			w.vitals.pollNewMembers(ctx, f)
-			if err := pause.For(ctx, max(minSnapshotGap, time.Until(paid))); err != nil {
-				return err
-			}
-			wait := w.nextPollDelay(f)
-			if len(w.polledMembers(last)) > 0 {
-				wait = min(wait, time.Until(asked.Add(w.vitalsInterval(last))))
-			}
-			timer.Reset(wait)
+		w.vitals.pollNewMembers(ctx, f)
+		if err := pause.For(ctx, max(minSnapshotGap, time.Until(paid))); err != nil {
+			return err
 		}
+		wait := w.nextPollDelay(f)
+		if len(w.polledMembers(last)) > 0 {
+			wait = min(wait, time.Until(asked.Add(w.vitalsInterval(last))))
+		}
+		timer.Reset(wait)
+
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-views.Changed():
-		case <-elections.Changed():
+		case <-changed:
 		case <-timer.C:
 			if time.Since(asked) >= w.vitalsInterval(last) {
 				asked = time.Now()
@@ -149,7 +132,6 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 			if !ok || status == nats.CLOSED {
 				return fabric.ErrConnClosed
 			}
-			w.bucket.ResyncWatches()
 		}
 	}
 }
@@ -180,32 +162,14 @@ func (w *watch) polledMembers(f *Fabric) []Member {
 	return f.Members
 }
 
-// applyChanges copies the changed records to known, and reports whether w has caught up with the bucket.
-func applyChanges(w *kv.Watch, known map[string]kv.Entry) bool {
-	changed, synced := w.Take()
-	for _, e := range changed {
-		known[e.Key] = e
-		if e.Value == nil {
-			delete(known, e.Key)
-		}
-	}
-	return synced
-}
-
-// readSnapshot takes a snapshot from the cached records, if cached is set, and fresh reads of all others.
-func (w *watch) readSnapshot(ctx context.Context, cached bool) (*Fabric, error) {
+// readSnapshot takes one snapshot, within snapshotTimeout.
+func (w *watch) readSnapshot(ctx context.Context) (*Fabric, error) {
 	if !w.control.NC.IsConnected() {
 		return nil, fabric.ErrDisconnected
 	}
 	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout+w.cfg.Ask)
 	defer cancel()
-	if !cached {
-		return w.read(ctx, w.readRosters, w.vitals.addLatest)
-	}
-	return w.read(ctx, func(_ context.Context, s *snapshot) error {
-		s.views, s.elections = slices.Collect(maps.Values(w.views)), slices.Collect(maps.Values(w.elections))
-		return nil
-	}, w.vitals.addLatest)
+	return w.read(ctx, w.vitals.addLatest)
 }
 
 // equalExceptTime reports whether f and o differ in nothing but their time.

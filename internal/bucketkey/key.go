@@ -130,6 +130,9 @@ func Silence(pid string) string { return reserved(Everybody, "silence."+names.Wr
 // Pages returns a pattern for the pages of long records that the PID writer stores.
 func Pages(writer string) string { return prefixPage + names.WritePID(writer) + ".>" }
 
+// PagesOf returns a pattern for the pages of the records that match pattern, whoever has written them.
+func PagesOf(pattern string) string { return prefixPage + "*.*.*." + pattern }
+
 // Trial returns a scratch key with which writer tests whether it may write pages, and whether a guard holds.
 func Trial(writer string) string { return prefixPage + names.WritePID(writer) + ".0" }
 

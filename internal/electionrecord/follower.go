@@ -65,6 +65,22 @@ func ListFollowers(ctx context.Context, b *kv.Bucket, job string, now time.Time)
 	if err != nil {
 		return nil, err
 	}
+	return followersOf(entries, now, func(keys []string) ([]kv.Entry, error) { return b.GetAll(ctx, keys) })
+}
+
+// BulkListFollowers is [ListFollowers] for observers.
+func BulkListFollowers(ctx context.Context, b *kv.Bucket, job string, now time.Time) ([]Follower, error) {
+	entries, err := b.BulkList(ctx, bucketkey.JobFollower("*", job))
+	if err != nil {
+		return nil, err
+	}
+	return followersOf(entries, now, func(keys []string) ([]kv.Entry, error) {
+		return b.BulkGet(ctx, keys, bucketkey.AllPIDClaims, bucketkey.AllSessions)
+	})
+}
+
+// followersOf parses entries, and reads the claims and sessions of their processes with getAll.
+func followersOf(entries []kv.Entry, now time.Time, getAll func(keys []string) ([]kv.Entry, error)) ([]Follower, error) {
 	var followers []Follower
 	var keys []string
 	for _, e := range entries {
@@ -76,7 +92,7 @@ func ListFollowers(ctx context.Context, b *kv.Bucket, job string, now time.Time)
 		}
 	}
 	slices.Sort(keys)
-	entries, err = b.GetAll(ctx, slices.Compact(keys)) // one process may follow hundreds of jobs
+	entries, err := getAll(slices.Compact(keys)) // one process may follow hundreds of jobs
 	if err != nil {
 		return nil, err
 	}

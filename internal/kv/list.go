@@ -155,10 +155,19 @@ func (b *Bucket) scanKeys(ctx context.Context, pattern string, count subjectsInf
 		scan = keyScan{keys: map[string]struct{}{}, created: count.Created, started: time.Now()}
 	}
 	scan.keys = maps.Clone(scan.keys)
+
+	var mu sync.Mutex // guards scan.keys during a pass
+	add := func(e Entry, _ bool) error {
+		mu.Lock()
+		defer mu.Unlock()
+		scan.keys[e.Key] = struct{}{}
+		return nil
+	}
+
 	// A key that is rewritten during a pass moves beyond the end of that pass, and the next pass finds it.
 	for range maxScanPasses {
 		before := len(scan.keys)
-		err := b.scanRevisions(ctx, pattern, max(scan.last+1, count.State.First), count.State.Last, scan.keys)
+		err := b.scanRevisions(ctx, pattern, splitRevisions(max(scan.last+1, count.State.First), count.State.Last), add)
 		scan.last = count.State.Last
 		if err == nil {
 			count, err = b.countKeys(ctx, pattern)
@@ -176,24 +185,39 @@ func (b *Bucket) scanKeys(ctx context.Context, pattern string, count subjectsInf
 	return listing{keys: slices.Collect(maps.Keys(scan.keys)), last: scan.last, created: scan.created}, nil
 }
 
-// scanRevisions adds to keys those that match pattern and have a revision from first to last.
-func (b *Bucket) scanRevisions(ctx context.Context, pattern string, first, last uint64, keys map[string]struct{}) error {
+// A revisionRange is the revisions from first to last. It is empty if first is higher.
+type revisionRange struct{ first, last uint64 }
+
+// splitRevisions divides the revisions from first to last into ranges for scanRevisions.
+func splitRevisions(first, last uint64) (ranges []revisionRange) {
 	if first > last {
 		return nil
 	}
 	width := max((last-first)/scanRanges+1, maxParallel)
-	var mu sync.Mutex // guards keys
-	return Each(ctx, int((last-first)/width)+1, func(ctx context.Context, i int) error {
-		from := first + uint64(i)*width
-		for rev, end := from, min(from+width-1, last); rev <= end; {
-			e, _, found, err := b.getMessage(ctx, b.nextRequest(pattern, rev))
-			if err != nil || !found {
+	for from := first; from <= last; from += width {
+		ranges = append(ranges, revisionRange{from, min(from+width-1, last)})
+	}
+	return ranges
+}
+
+// scanRevisions calls visit concurrently with the records in ranges that match pattern, and possibly
+// with some later ones. If paged is set, the entry has only a part of its value. scanRevisions shortens
+// the ranges as it goes, so another call can resume after an error.
+func (b *Bucket) scanRevisions(ctx context.Context, pattern string, ranges []revisionRange, visit func(e Entry, paged bool) error) error {
+	return Each(ctx, len(ranges), func(ctx context.Context, i int) error {
+		for r := &ranges[i]; r.first <= r.last; {
+			e, header, found, err := b.getMessage(ctx, b.nextRequest(pattern, r.first))
+			if err != nil {
 				return err
 			}
-			mu.Lock()
-			keys[e.Key] = struct{}{}
-			mu.Unlock()
-			rev = e.Rev + 1
+			if !found {
+				r.first = r.last + 1
+				break
+			}
+			if err := visit(e, header[headerPages] != nil); err != nil {
+				return err
+			}
+			r.first = e.Rev + 1
 		}
 		return nil
 	})

@@ -17,6 +17,9 @@ const (
 	verbGet     = "STREAM.MSG.GET."
 	verbNext    = "CONSUMER.MSG.NEXT."
 	verbDirect  = "DIRECT.GET."
+
+	verbCreateConsumer = "CONSUMER.CREATE."
+	verbDeleteConsumer = "CONSUMER.DELETE."
 )
 
 const prefixName = "fab_"

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// MaxRead is how many records monitoring reads by default.
+	// MaxRead is how many records monitoring reads by default, if it reads them key by key.
 	MaxRead = 1000
 	// MaxShown is how many holders, and how many waiters, a list of locks names by default.
 	MaxShown = 10
@@ -96,21 +96,18 @@ func Inspect(ctx context.Context, b *kv.Bucket, name string) (Info, error) {
 	return info, err
 }
 
-// Summarize reads at most maxRead locks. It skips records that natsfabric did not write.
+// Summarize reads the locks, at no more than the cost of maxRead requests. It skips records that
+// natsfabric did not write.
 func Summarize(ctx context.Context, b *kv.Bucket, maxRead int) (s Summary, err error) {
-	keys, err := b.Keys(ctx, bucketkey.AllLocks)
+	entries, unread, err := b.BulkSample(ctx, bucketkey.AllLocks, maxRead)
 	if errors.Is(err, kv.ErrNoBucket) {
 		return s, nil
 	}
-	if err != nil || len(keys) == 0 {
+	s.Unread = unread
+	if err != nil || len(entries) == 0 {
 		return s, err
 	}
-	slices.Sort(keys) // so that successive calls read the same sample
-	s.Unread = max(len(keys)-maxRead, 0)
-	entries, err := b.GetAll(ctx, keys[:len(keys)-s.Unread])
-	if err != nil {
-		return s, err
-	}
+
 	records := make([]Record, len(entries))
 	for i, e := range entries {
 		records[i], _ = Parse(e)
@@ -119,7 +116,7 @@ func Summarize(ctx context.Context, b *kv.Bucket, maxRead int) (s Summary, err e
 	if err != nil {
 		return s, err
 	}
-	stored, err := b.List(ctx, bucketkey.LockRevocation("*"))
+	stored, err := b.BulkList(ctx, bucketkey.LockRevocation("*"))
 	if err != nil {
 		return s, err
 	}
@@ -165,7 +162,7 @@ func readAlive(ctx context.Context, b *kv.Bucket, records []Record) (map[Owner]P
 	for pid := range pids {
 		keys = append(keys, bucketkey.PIDClaim(pid), bucketkey.Session(pid))
 	}
-	entries, err := b.GetAll(ctx, keys)
+	entries, err := b.BulkGet(ctx, keys, bucketkey.AllPIDClaims, bucketkey.AllSessions)
 	alive := map[Owner]Process{}
 	for pair := range slices.Chunk(entries, 2) {
 		if session, ok := lease.Alive(pair[0], pair[1], now); ok {

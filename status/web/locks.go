@@ -9,7 +9,7 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// lockListTTL is how long a list of all locks is reused, because reading it takes one request for each lock.
+// lockListTTL is how long a list of all locks is reused, because reading it may take one request for each lock.
 const lockListTTL = 2 * time.Second
 
 // A lockList reads all locks on demand. A snapshot has only the busiest, but the search must find any of them.
@@ -26,6 +26,7 @@ func (l *lockList) read(ctx context.Context, cfg status.Config) ([]byte, error) 
 		return l.json, nil
 	}
 	cfg.AllLocks, cfg.Ask = true, 0
+	cfg.Only = status.Scope{Part: status.PartLocks}
 	f, err := status.Read(ctx, cfg)
 	if err != nil {
 		return nil, err
