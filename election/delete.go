@@ -3,6 +3,7 @@ package election
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -45,6 +46,8 @@ func (e *Election) Delete(ctx context.Context) error {
 // The error wraps [ErrNoElection] if the election does not exist. It is an [*InUseError] if the election has a leader,
 // or if processes follow its schedule. A process that has crashed counts until its lease has expired. Crontabs that
 // call [Election.Once], and idle followers of releases before 0.4.0, cannot be detected; they recreate the job.
+// So the error also wraps [ErrInUse] while the run of such a crontab waits for its retry, which
+// [Election.AskCancel] ends.
 func (e *Election) CheckDelete(ctx context.Context) error {
 	entry, err := e.host.Session.Bucket().Get(ctx, e.key)
 	if errors.Is(err, kv.ErrNoBucket) || err == nil && entry.Value == nil {
@@ -61,10 +64,25 @@ func (e *Election) CheckDelete(ctx context.Context) error {
 		return e.publicError(ErrNoElection)
 	}
 	users, err := e.users(ctx)
-	if err == nil && len(users) > 0 {
+	if err != nil {
+		return e.publicError(err)
+	}
+	if len(users) > 0 {
 		return &InUseError{Election: e.cfg.Name, Users: users}
 	}
-	return e.publicError(err)
+	return e.checkNoCallAwaitsRetry(ctx)
+}
+
+// checkNoCallAwaitsRetry returns an error that wraps ErrInUse if calls of Once may be in a backoff.
+func (e *Election) checkNoCallAwaitsRetry(ctx context.Context) error {
+	job, err := e.observeJob(ctx)
+	switch {
+	case errors.Is(err, ErrForeign): // deleting is the way to get rid of such a value
+		return nil
+	case err == nil && job.Since.IsZero() && job.runState() == RunInBackoff:
+		return e.publicError(fmt.Errorf("%w: its run waits for a retry, so cancel that first", ErrInUse))
+	}
+	return err
 }
 
 // waitingUsersTimeout limits how long a refusal waits for the leader to name the waiting candidates.

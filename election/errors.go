@@ -51,7 +51,7 @@ var (
 	ErrCanceled = errors.New("election: run canceled")
 	// ErrPaused means that a job was not started because it is paused. See [PausedError].
 	ErrPaused = errors.New("election: job is paused")
-	// ErrNotRunning means that a job has no run in progress.
+	// ErrNotRunning means that a job has no unfinished run.
 	ErrNotRunning = errors.New("election: job is not running")
 	// ErrNoElection means that the election has never had a leader, or was deleted.
 	ErrNoElection = errors.New("election: no such election")

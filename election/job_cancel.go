@@ -2,14 +2,17 @@ package election
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/actionrecord"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 const (
@@ -17,58 +20,153 @@ const (
 	cancelLevel = 4
 	// cancelCheckTimeout limits the leader's read of a stored request to cancel.
 	cancelCheckTimeout = time.Second
+	// runStartTimeout is how long AskCancel gives a new leader to store the start of its attempt.
+	runStartTimeout = 2 * time.Second
 )
 
-// AskCancel cancels the job's current run, on whichever process it runs, and returns the run when it has stopped. The
-// context of the job's function is canceled with the cause [ErrCanceled]. If the function then returns an error, the run
-// is stored as canceled: unlike after [Election.AskResign], no other process resumes it, and the job waits for its next
-// time. Times that have passed during the run are skipped. If the function returns nil, the run has succeeded.
-// Checkpoints are kept for [Election.RunNow].
+// AskCancel cancels the job's unfinished run, and returns its last attempt when that has stopped.
+// Unlike after [Election.AskResign], no process resumes or retries the run, and the job waits for
+// its next time. Times that have passed during the run are skipped. Checkpoints are kept for
+// [Election.RunNow].
 //
-// The error wraps [ErrNotRunning] if no run is in progress, and [errors.ErrUnsupported] if it runs in a release before
-// 0.4.0. If ctx is done after the leader has received the request, the cancellation continues. The node needs
-// [fabric.RoleCandidate] with the permissions for this election, and may be passive.
+// A run that is between two attempts ends at once. If an attempt is in progress, on whichever
+// process, the context of the job's function is canceled with the cause [ErrCanceled]. If the
+// function still returns nil, the run has succeeded. If its process has crashed, AskCancel waits
+// until that process's lease has expired. The request is stored first, so the run is not resumed
+// even if ctx ends during the wait.
+//
+// The error wraps [ErrNotRunning] if no run is unfinished, and [errors.ErrUnsupported] if it runs in
+// a release before 0.4.0. The node needs [fabric.RoleCandidate] with the permissions for this
+// election, and may be passive.
 func (e *Election) AskCancel(ctx context.Context) (Run, error) {
 	if e.host.Session.OwnOnly() {
 		return Run{}, e.publicError(fabric.ErrNotCandidate)
 	}
-	leader, run, err := e.currentRun(ctx)
+	job, err := e.observeJob(ctx)
 	if err != nil {
-		return run, err
+		return Run{}, err
 	}
-	session, _, err := lease.AliveAs(ctx, e.host.Session.Bucket(), string(leader.PID))
-	if err == nil && level.Of(session.Level) < cancelLevel {
-		err = fmt.Errorf("%w: %s uses a release before 0.4.0, which cannot cancel a run", errors.ErrUnsupported, leader.PID)
+	run := job.lastAttempt()
+	if !job.runState().Unfinished() {
+		return run, e.publicError(ErrNotRunning)
 	}
-	if err == nil {
-		err = electionrecord.StoreRunRequest(ctx, e.host.Session, e.cfg.Name, electionrecord.CancelRequest(leader.Token))
-	}
-	if err == nil {
-		_, err = e.requestStepDown(ctx, leader, controlMsg{Op: opCancel}, leader.endedBefore)
-	}
-	if err != nil {
-		return run, e.publicError(fmt.Errorf("cancel the run: %w", err))
-	}
-	runs, err := e.Runs(ctx)
-	for _, stored := range runs {
-		if stored.isSameRun(run) {
-			run = stored
+
+	// A leader may start or end an attempt at any moment, so repeat until the record shows the end.
+	for n := 0; job.needsCancel(run); n++ {
+		if job.runState() == RunInProgress {
+			err = e.cancelAttempt(ctx, job)
+		} else {
+			err = e.cancelBetweenAttempts(ctx, job)
+		}
+		if isRetryableWrite(err) {
+			err = pause.Backoff(ctx, n)
+		}
+		if err != nil {
+			return run, e.publicError(fmt.Errorf("cancel the run: %w", err))
+		}
+
+		job, err = e.observeJob(ctx)
+		if err != nil {
+			return run, err
+		}
+		for _, stored := range job.Runs {
+			if stored.sharesRunWith(run) {
+				run = stored
+			}
 		}
 	}
-	return run, err
+	return run, nil
 }
 
-// currentRun returns the run that is in progress, and the leader that runs it.
-func (e *Election) currentRun(ctx context.Context) (Leader, Run, error) {
-	leader, err := e.Leader(ctx)
-	if err != nil && !errors.Is(err, ErrNoLeader) {
-		return leader, Run{}, err
+// needsCancel reports whether run is the job's last attempt, and the end of its run is not stored.
+func (job *observedJob) needsCancel(run Run) bool {
+	return job.lastAttempt().isSameRun(run) && (job.runState().Unfinished() || run.isBeingCanceled())
+}
+
+// cancelAttempt asks the leader to cancel its attempt, and waits for the end of its term. It first
+// marks the stored attempt, because the leader may have crashed.
+func (e *Election) cancelAttempt(ctx context.Context, job observedJob) error {
+	leader := job.leader
+	session, _, err := lease.AliveAs(ctx, e.host.Session.Bucket(), string(leader.PID))
+	if err != nil {
+		return err
 	}
-	run, err := e.lastRun(ctx)
-	if err == nil && (leader.PID == "" || run.PID != leader.PID || !run.Ended.IsZero() || !run.Interrupted.IsZero()) {
-		err = e.publicError(ErrNotRunning)
+	if level.Of(session.Level) < cancelLevel {
+		return fmt.Errorf("%w: %s uses a release before 0.4.0, which cannot cancel a run", errors.ErrUnsupported, leader.PID)
 	}
-	return leader, run, err
+
+	request := electionrecord.CancelRequest(leader.Token)
+	if err := electionrecord.StoreRunRequest(ctx, e.host.Session, e.cfg.Name, request); err != nil {
+		return err
+	}
+	job.lastRun().Canceled = true
+	if err := e.storeCancellation(ctx, job); err != nil {
+		return err
+	}
+	_, err = e.requestStepDown(ctx, leader, controlMsg{Op: opCancel}, leader.endedBefore)
+	return err
+}
+
+// cancelBetweenAttempts stores the end of a run on which no process works.
+func (e *Election) cancelBetweenAttempts(ctx context.Context, job observedJob) error {
+	job.lastRun().endAsCanceled(job.now)
+	if err := e.storeCancellation(ctx, job); err != nil {
+		return err
+	}
+	e.wakeHosts()
+	e.recordAction(ctx, actionrecord.CancelJob, "")
+	if job.leader.PID == "" {
+		return nil
+	}
+
+	// That leader may have read the record already, and be about to store the next attempt over it.
+	ctx, cancel := context.WithTimeout(ctx, runStartTimeout)
+	defer cancel()
+	for leader, err := range e.Leaders(ctx) {
+		if err != nil || job.leader.endedBefore(leader) {
+			break
+		}
+	}
+	return nil
+}
+
+// storeCancellation writes the changed job record by compare-and-set, without the claim, which a
+// passive node cannot take. No later leader can miss the write: a leader's first read rewrites the
+// record by compare-and-set too, so it either returns this write or makes it fail. Only job.leader
+// can overwrite it unseen.
+func (e *Election) storeCancellation(ctx context.Context, job observedJob) error {
+	value, err := json.Marshal(job.jobRecord)
+	if err != nil {
+		return err
+	}
+	return e.host.Session.PutUnfenced(ctx, job.entry.Key, job.entry.Rev, value, 0)
+}
+
+// isBeingCanceled reports whether AskCancel has marked r, and nobody has stored its end yet.
+func (r Run) isBeingCanceled() bool { return r.Canceled && r.Ended.IsZero() }
+
+// endAsCanceled makes r the last attempt of a canceled run. It ends at now, unless it has stopped.
+func (r *Run) endAsCanceled(now time.Time) {
+	r.Canceled = true
+	r.Ended = firstNonZero(r.Ended, firstNonZero(r.Interrupted, now))
+	r.RetryAt = time.Time{}
+	if r.Failure == "" {
+		r.Failure = "canceled"
+	} else {
+		r.Failure = "canceled after a failure: " + r.Failure
+	}
+}
+
+// endCanceledRun ends the last run if its process has gone while it was being canceled, and reports
+// whether it did. No attempt may be in progress.
+func (rec *jobRecord) endCanceledRun(now time.Time) bool {
+	last := rec.lastRun()
+	if last == nil || !last.isBeingCanceled() {
+		return false
+	}
+	last.endAsCanceled(now)
+	rec.changed = true
+	return true
 }
 
 // handleCancel cancels the term's run if the request is also in the bucket. Any candidate may send the signal, but only

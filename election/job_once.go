@@ -9,6 +9,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/wake"
 )
 
 // Once runs a job once per period, on one of the processes that call it. It is for processes that the same
@@ -33,7 +34,9 @@ import (
 //
 // With Config.Attempts, Once also waits through the backoffs, and returns the last attempt. The error is f's
 // only if this process did that attempt, so check [Run.Result]. If the job is paused, the error is a
-// [*PausedError], and the run is zero unless the period has had one.
+// [*PausedError], and the run is zero unless the period has had one. But a call from before the
+// pause keeps waiting, until the period is over, while the run needs another attempt. If the job is
+// deleted during such a wait, the error wraps [ErrNoElection].
 //
 // If NATS is unavailable when f returns, Once retries storing the result for up to an hour. Even if ctx is
 // done, it retries for one lease, and at least 15 s.
@@ -51,8 +54,8 @@ func (e *Election) Once(ctx context.Context, period time.Duration, f func(contex
 func (e *Election) OnceAt(ctx context.Context, due time.Time, period time.Duration, f func(context.Context, *Term) error) (Run, error) {
 	c := &onceCall{e: e, due: due, period: period, f: f}
 	err := c.runOrWait(ctx)
-	for errors.Is(err, errRetryPlanned) {
-		err = c.awaitRetry(ctx)
+	for errors.Is(err, errBetweenAttempts) {
+		err = c.awaitNextAttempt(ctx)
 		if err == nil {
 			err = c.runOrWait(ctx)
 		}
@@ -67,8 +70,8 @@ func (e *Election) OnceAt(ctx context.Context, due time.Time, period time.Durati
 	return c.run, err
 }
 
-// errRetryPlanned ends a campaign, because the last run has failed and its retry is not due yet.
-var errRetryPlanned = errors.New("election: a retry is planned")
+// errBetweenAttempts ends a campaign, because a backoff or a pause delays the next attempt.
+var errBetweenAttempts = errors.New("election: the next attempt is not due yet")
 
 // A onceCall is the state of one call of OnceAt.
 type onceCall struct {
@@ -80,15 +83,17 @@ type onceCall struct {
 	run    Run   // the run of the period, as this call saw it last
 	mine   *Run  // the last run of this call, once its result is stored
 	result error // what f returned in that run
+
+	loggedPause time.Time // the start of the last pause that was logged
 }
 
-// runOrWait runs the job if it is due, or waits while another process runs it. It returns errRetryPlanned if the call
-// should do that again after awaitRetry.
+// runOrWait runs the job if it is due, or waits while another process runs it. It returns errBetweenAttempts if the call
+// should do that again after awaitNextAttempt.
 func (c *onceCall) runOrWait(ctx context.Context) error {
 	e := c.e
 	wait, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	stop := e.limitWait(wait, c.period, c.due, end)
+	stop := c.limitWait(wait, c.due, end)
 	defer func() { stop() }()
 	policy := e.jobLeasePolicy(func() time.Duration {
 		last, reason := e.peekPeriod(wait, c.due, c.period)
@@ -102,7 +107,7 @@ func (c *onceCall) runOrWait(ctx context.Context) error {
 	retry := false
 	err := e.leadWithPolicy(wait, policy, func(ctx context.Context, t *Term) error {
 		stop()
-		defer func() { stop = e.limitWait(wait, c.period, time.Now(), end) }() // if the term is lost, Once waits again
+		defer func() { stop = c.limitWait(wait, time.Now(), end) }() // if the term is lost, Once waits again
 		run, begun, err := t.beginRun(ctx, runRequest{function: funcName(c.f), decide: e.periodicDueFunc(c.due, c.period), calledAt: c.due})
 		c.see(run)
 		retry = err == nil && run.wait > 0
@@ -122,8 +127,8 @@ func (c *onceCall) runOrWait(ctx context.Context) error {
 		}
 		return errors.Join(failed, err)
 	})
-	if retry || errors.Is(context.Cause(wait), errRetryPlanned) {
-		return errRetryPlanned
+	if retry || errors.Is(context.Cause(wait), errBetweenAttempts) {
+		return errBetweenAttempts
 	}
 	return err
 }
@@ -135,21 +140,43 @@ func (c *onceCall) see(run Run) {
 	}
 }
 
-// awaitRetry waits until the planned retry is due, or it is time to check whether the job has been paused or repaired.
-func (c *onceCall) awaitRetry(ctx context.Context) error {
-	leaving := c.e.host.Session.Leaving()
+// awaitNextAttempt waits until the next attempt is due, or an operator may have changed the job. It
+// fails if the job is gone: the finished steps are gone too, so a new attempt would repeat them.
+func (c *onceCall) awaitNextAttempt(ctx context.Context) error {
+	e := c.e
+	changed := wake.NewSignal()
+	unsubscribe, err := e.host.Signals.OnSignal(runSignalKind(e.cfg.Name), func(string, []byte) { changed.Set() })
+	if err == nil { // the signal is only a hint
+		defer unsubscribe()
+	}
+	timeout := time.After(min(c.run.wait, pausePollInterval))
+
+	check, cancel := context.WithTimeout(ctx, pauseCheckTimeout)
+	defer cancel()
+	if p, _, now, err := e.readPauseAndClock(check); err == nil && p.ActiveAt(now) {
+		c.loggedPause = e.logPause(p, c.loggedPause)
+	}
+
+	leaving := e.host.Session.Leaving()
 	select {
-	case <-time.After(min(c.run.wait, pausePollInterval)):
-		return nil
+	case <-timeout:
+	case <-changed:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	case <-leaving.Done():
-		return c.e.publicError(context.Cause(leaving))
+		return e.publicError(context.Cause(leaving))
 	}
+
+	check, cancel = context.WithTimeout(ctx, pauseCheckTimeout)
+	defer cancel()
+	if runs, err := e.Runs(check); err == nil && len(runs) == 0 {
+		return e.publicError(fmt.Errorf("%w: the job was deleted between two attempts", ErrNoElection))
+	}
+	return nil
 }
 
 // peekPeriod reads the job record without leading, and returns the last run, with the reason why the call need not lead:
-// errNothingDue, errRetryPlanned or a *PausedError. The reason is nil if the call has something to run or to write, or if
+// errNothingDue, errBetweenAttempts or a *PausedError. The reason is nil if the call has something to run or to write, or if
 // the read fails. The read may be stale, which is safe because a finished run stays finished.
 func (e *Election) peekPeriod(ctx context.Context, called time.Time, period time.Duration) (run Run, reason error) {
 	ctx, cancel := context.WithTimeout(ctx, minResultTimeout)
@@ -168,7 +195,7 @@ func (e *Election) peekPeriod(ctx context.Context, called time.Time, period time
 	case err != nil || rec.changed || rec.isNewCaller(info) || rec.isNameClash(info, now):
 		return run, nil
 	case run.wait > 0:
-		return run, errRetryPlanned
+		return run, errBetweenAttempts
 	}
 	return run, errNothingDue
 }
@@ -208,9 +235,10 @@ const pauseCheckTimeout = 2 * time.Second
 
 // limitWait calls end when the period is over, unless stop is called first. It keeps waiting while the
 // leader seems to have crashed, because otherwise no call with a short period would outlast that leader's
-// lease. It also calls end if the job is paused after a second of waiting, because a run that began before
-// the pause may take hours.
-func (e *Election) limitWait(ctx context.Context, period time.Duration, since time.Time, end context.CancelCauseFunc) (stop func()) {
+// lease. After a second of waiting, it also calls end if the call was made during a pause, because a
+// run that began before the pause may take hours.
+func (c *onceCall) limitWait(ctx context.Context, since time.Time, end context.CancelCauseFunc) (stop func()) {
+	e, period := c.e, c.period
 	if period <= 0 {
 		return func() {}
 	}
@@ -223,8 +251,10 @@ func (e *Election) limitWait(ctx context.Context, period time.Duration, since ti
 		}
 		check, cancelCheck := context.WithTimeout(ctx, pauseCheckTimeout)
 		defer cancelCheck()
-		if err := e.CheckPause(check); errors.Is(err, ErrPaused) && ctx.Err() == nil {
-			end(err)
+		p, _, now, err := e.readPauseAndClock(check)
+		calledInPause := err == nil && p.ActiveAt(now) && !callTime(c.due, now).Before(p.Since)
+		if calledInPause && ctx.Err() == nil {
+			end(e.pausedError(p))
 			return
 		}
 		for wait := period - time.Since(since); pause.For(ctx, wait) == nil; wait = time.Second {

@@ -40,7 +40,7 @@ func jobPauseOf(p electionrecord.Pause) JobPause {
 // Pausing a paused job replaces its end and its reason.
 //
 // A run that is in progress, or is just starting, continues. If it is interrupted, it is resumed after the pause.
-// [Election.RunNow] and [Election.AskRun] still work. [Election.Once] returns a [*PausedError]. [Election.Each] skips the
+// [Election.RunNow] and [Election.AskRun] still work. New calls of [Election.Once] return a [*PausedError]. [Election.Each] skips the
 // times that pass: they are neither missed nor made up, and after the pause the job waits for its next time.
 //
 // Releases before 0.5.0 ignore a pause. If a process of such a release follows the job's schedule, PauseJob changes
@@ -70,7 +70,8 @@ func (e *Election) PauseJob(ctx context.Context, d time.Duration, reason string)
 		return JobPause{}, e.publicError(err)
 	}
 	stored, _, err := e.updatePause(ctx, func(p *electionrecord.Pause, now time.Time) bool {
-		if !p.ActiveAt(now) { // otherwise a script that repeats the call would hide how long the job has not run
+		// A repeated pause keeps its start, so that a script cannot hide how long the job has not run.
+		if !p.ActiveAt(now) || p.Since.After(now) {
 			p.Since = now
 		}
 		p.Until, p.Reason, p.By, p.Resumed = time.Time{}, reason, e.callerName(), false
@@ -120,7 +121,7 @@ func (e *Election) ResumeJob(ctx context.Context) error {
 		return e.publicError(fmt.Errorf("resume the job: %w", err))
 	}
 	if written {
-		_ = e.host.Signals.Signal(runSignalKind(e.cfg.Name), []byte(resumedSignal)) // only a hint: see pausePollInterval
+		e.wakeHosts()
 		e.recordAction(ctx, actionrecord.ResumeJob, "")
 	}
 	return nil
@@ -138,6 +139,20 @@ func (e *Election) CheckPause(ctx context.Context) error {
 		return e.pausedError(p)
 	}
 	return nil
+}
+
+// logPause logs that this process waits because of p, unless logged is the start of p. It returns
+// that start.
+func (e *Election) logPause(p electionrecord.Pause, logged time.Time) time.Time {
+	if !p.Since.Equal(logged) {
+		e.cfg.Logger.Warn("the job is paused", "election", e.cfg.Name, "pid", e.node.PID(), "by", p.By, "reason", p.Reason)
+	}
+	return p.Since
+}
+
+// wakeHosts makes the waiting processes read the job again. It is only a hint: see pausePollInterval.
+func (e *Election) wakeHosts() {
+	_ = e.host.Signals.Signal(runSignalKind(e.cfg.Name), []byte(resumedSignal))
 }
 
 func (e *Election) pausedError(p electionrecord.Pause) error {
@@ -176,13 +191,18 @@ func (e *Election) updatePause(ctx context.Context, change func(p *electionrecor
 		}
 		written = true
 		err = e.host.Session.PutUnfenced(ctx, bucketkey.ElectionValue(e.cfg.Name, electionrecord.PauseValue), rev, value, 0)
-		if !errors.Is(err, kv.ErrRefused) && !errors.Is(err, kv.ErrBusy) && !errors.Is(err, kv.ErrUnknown) {
+		if !isRetryableWrite(err) {
 			return p, written, err
 		}
 		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
 			return p, written, errors.Join(waitErr, err)
 		}
 	}
+}
+
+// isRetryableWrite reports whether a compare-and-set should be repeated after a new read.
+func isRetryableWrite(err error) bool {
+	return errors.Is(err, kv.ErrRefused) || errors.Is(err, kv.ErrBusy) || errors.Is(err, kv.ErrUnknown)
 }
 
 // recordAction adds an operator's action on the job to the fabric's history.

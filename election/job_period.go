@@ -24,18 +24,28 @@ func crontabJitter(period time.Duration) time.Duration { return min(period/20, 3
 // time of a call on the server's clock is an estimate, and a call that follows ResumeJob must not count as paused.
 const pauseEndTolerance = 5 * time.Second
 
-// periodicDueFunc returns the dueFunc for a call of Once that was due at a time on this host's clock. If a retry is not due
-// yet, the function sets the wait of the run that it returns.
+// callTime converts the time at which a call was due from this host's clock to the server's, which
+// shows now.
+func callTime(dueAt, now time.Time) time.Time { return now.Add(-max(time.Since(dueAt), 0)).Local() }
+
+// periodicDueFunc returns the dueFunc for a call of Once that was due at a time on this host's
+// clock. If the call must wait for the run's next attempt, because of a backoff or a pause, the
+// function sets the wait of the run that it returns.
 func (e *Election) periodicDueFunc(dueAt time.Time, period time.Duration) dueFunc {
 	return func(rec *jobRecord, now time.Time) (run Run, due bool, err error) {
-		called := now.Add(-max(time.Since(dueAt), 0)).Local()
+		called := callTime(dueAt, now)
 		calledInPause := !called.Before(rec.pause.Since) && called.Add(pauseEndTolerance).Before(rec.pause.EndedBy(now))
 		if rec.pause.ActiveAt(now) || calledInPause {
 			if rec.isInPeriod(called, period) {
 				run = rec.periodRun()
+				run.wait = rec.pauseWait(now, called, period, e.retrier())
+			}
+			if run.wait > 0 {
+				return run, false, nil
 			}
 			return run, false, e.pausedError(rec.pause)
 		}
+
 		run, due, err = rec.decidePeriodic(now, called, period)
 		if due || err != nil {
 			return run, due, err
@@ -51,21 +61,37 @@ func (e *Election) periodicDueFunc(dueAt time.Time, period time.Duration) dueFun
 	}
 }
 
+// pauseWait returns how long a call waits for the end of the pause, or 0 if it does not. A call from
+// before the pause waits while it may still continue the run of its period, because the crontab
+// makes no other call that could.
+func (rec *jobRecord) pauseWait(now, called time.Time, period time.Duration, p retrier) time.Duration {
+	end := rec.periodEnd(period, called)
+	_, canRetry := rec.retryDelay(now, end, p)
+	canContinue := canRetry || rec.State(noRunner, now).awaitsResume()
+	if !canContinue || !called.Before(rec.pause.Since) {
+		return 0
+	}
+
+	if until := rec.pause.Until; !until.IsZero() && until.Before(end) {
+		end = until
+	}
+	return max(end.Sub(now), 0)
+}
+
 // decidePeriodic decides whether the job is due for a call at the time called, which is in the crontab's
 // time zone. It does no I/O.
 func (rec *jobRecord) decidePeriodic(now, called time.Time, period time.Duration) (run Run, due bool, err error) {
-	switch last := rec.lastRun(); {
+	last := rec.lastRun()
+	switch state := rec.State(noRunner, now); {
 	case !rec.isInPeriod(called, period):
 		run = Run{Began: now, Due: called.UTC(), Attempt: 1}
 		rec.recordPause(run.Due)
-	case !last.Ended.IsZero():
-		return rec.periodRun(), false, nil
-	case last.outOfAttempts():
-		return *last, false, last.givenUpError()
-	case !rec.Resumable(): // a trial, which does not count
-		return rec.periodRun(), false, nil
-	default:
+	case state.awaitsResume():
 		run = last.resumeAt(now)
+	case state == RunAbandoned:
+		return *last, false, last.givenUpError()
+	default:
+		return rec.periodRun(), false, nil
 	}
 	rec.Period, rec.Schedule, rec.Since, rec.Next = period, "", time.Time{}, time.Time{}
 	return run, true, nil
@@ -91,19 +117,23 @@ func (rec *jobRecord) periodRun() Run {
 // periodEnd returns the earliest time at which a call starts a new run. A nightly job must not skip a night
 // because the last call was late, or because daylight saving time has begun since. So the period is
 // shortened by these amounts, but not below 12 hours.
-func (rec *jobRecord) periodEnd(period time.Duration, called time.Time) time.Time {
-	last := rec.lastRun().dueAt()
+func (j *Job) periodEnd(period time.Duration, called time.Time) time.Time {
+	last := j.lastRun().dueAt()
+	if period <= 0 {
+		return last
+	}
+
 	_, before := last.In(called.Location()).Zone()
 	_, after := called.Zone()
-	early := rec.lateness(period) + time.Duration(max(after-before, 0))*time.Second
+	early := j.lateness(period) + time.Duration(max(after-before, 0))*time.Second
 	return last.Add(max(period-early, min(period, day/2)) - crontabJitter(period))
 }
 
 // lateness returns how much later in the day the last run was called than earlier ones. An earlier call
 // counts only if the period would have allowed the last call at that time of day.
-func (rec *jobRecord) lateness(period time.Duration) (late time.Duration) {
+func (j *Job) lateness(period time.Duration) (late time.Duration) {
 	var calls []time.Time
-	for _, r := range slices.Backward(rec.Runs) {
+	for _, r := range slices.Backward(j.Runs) {
 		calls = append(calls, r.dueAt())
 	}
 	for periods, at := range slices.CompactFunc(calls, time.Time.Equal) {

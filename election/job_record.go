@@ -39,6 +39,8 @@ type Job struct {
 	Rivals []string `json:"rivals,omitempty"`
 	// Runs are the last runs, the newest last.
 	Runs []Run `json:"runs"`
+	// OlderFailures are the results of [Job.Failures] that are too old to be in Runs.
+	OlderFailures []Run `json:"older_failures,omitempty"`
 }
 
 // A jobRecord is a job as it is stored in the bucket: one value, which each leader overwrites.
@@ -66,21 +68,10 @@ func (j *Job) lastRun() *Run {
 	return &j.Runs[len(j.Runs)-1]
 }
 
-// Resumable reports whether the last run has not ended, and would be resumed by the next leader if its process stopped.
-// A manual run is resumed only if it continues a regular one. Otherwise it was a trial, and resuming it would repeat a
-// job that is done.
-func (j *Job) Resumable() bool {
-	last := j.lastRun()
-	if last == nil || !last.Ended.IsZero() || last.outOfAttempts() {
-		return false
-	}
-	return !last.Manual || slices.ContainsFunc(j.Runs, func(r Run) bool { return !r.Manual && r.First().Equal(last.First()) })
-}
-
 // unmarkedAbandonedRun returns the last run if it used up the last attempt, and no leader has marked it as
 // abandoned yet.
-func (rec *jobRecord) unmarkedAbandonedRun() *Run {
-	if last := rec.lastRun(); last != nil && last.outOfAttempts() && last.Failure == "" {
+func (rec *jobRecord) unmarkedAbandonedRun(now time.Time) *Run {
+	if last := rec.lastRun(); rec.State(noRunner, now) == RunAbandoned && last.Failure == "" {
 		return last
 	}
 	return nil
@@ -176,7 +167,7 @@ func (e *Election) parseJobRecord(value []byte) (jobRecord, error) {
 }
 
 func (t *Term) writeJobRecord(ctx context.Context, rec jobRecord) error {
-	rec.Runs = rec.Runs[max(0, len(rec.Runs)-maxStoredRuns):]
+	rec.trimRuns()
 	value, err := json.Marshal(rec)
 	if err != nil {
 		return err

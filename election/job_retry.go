@@ -11,21 +11,27 @@ import (
 // should get it, because the failure may be that of one host.
 const sameProcessRetryDelay = time.Second
 
-// retryTime returns when the run that has failed at now is retried, or the zero time if it is not. rec.Runs must still
-// have that run as its last.
-func (c Config) retryTime(rec *jobRecord, failed Run, now time.Time) time.Time {
-	if failed.Manual || failed.Canceled || failed.Retry+1 >= c.Attempts || rec.lastRun() == nil {
+// retryTime returns when the attempt that has just failed is retried, or the zero time if it is not.
+// rec.Runs must still have that attempt as its last. s is the schedule in effect, or nil if the job
+// has none or this process stands by.
+func (c Config) retryTime(rec *jobRecord, s Schedule, failed Run) time.Time {
+	if failed.Manual || failed.Retry+1 >= c.Attempts || rec.lastRun() == nil {
 		return time.Time{}
 	}
-	at := now.Add(pause.Exponential(c.Backoff, c.MaxBackoff, failed.Retry))
+
 	nextRun := rec.Next
 	switch {
 	case rec.Since.IsZero():
-		nextRun = rec.periodEnd(rec.Period, now.Local())
-	case c.Overlap == OverlapSkip && !nextRun.After(now): // that time will be skipped, and only the schedule knows the next
-		return at
+		nextRun = rec.periodEnd(rec.Period, failed.Ended.Local())
+	case c.Overlap != OverlapSkip, nextRun.After(failed.Ended):
+	case s != nil: // the times that have passed will be skipped
+		nextRun = s.Next(failed.Ended.UTC())
+	default: // Job.State drops the retry if the host that skips them stores an earlier time
+		nextRun = time.Time{}
 	}
-	if !nextRun.IsZero() && !at.Before(nextRun) {
+
+	at := failed.Ended.Add(pause.Exponential(c.Backoff, c.MaxBackoff, failed.Retry))
+	if !isInTime(at, nextRun) {
 		return time.Time{}
 	}
 	return at
@@ -43,15 +49,16 @@ func (e *Election) retrier() retrier { return retrier{e.node.PID(), e.cfg.Attemp
 // zero if it is unknown.
 func (rec *jobRecord) retryDelay(now, nextRun time.Time, p retrier) (delay time.Duration, ok bool) {
 	last := rec.lastRun()
-	if last == nil || last.RetryAt.IsZero() || last.Retry+1 >= p.attempts {
+	if rec.State(noRunner, now) != RunInBackoff || last.Retry+1 >= p.attempts {
 		return 0, false
 	}
+
 	at := last.RetryAt
-	if last.PID == p.pid {
-		at = at.Add(sameProcessRetryDelay)
+	if later := at.Add(sameProcessRetryDelay); last.PID == p.pid && isInTime(later, nextRun) {
+		at = later
 	}
 	at = latestTime(at, now)
-	return at.Sub(now), nextRun.IsZero() || at.Before(nextRun)
+	return at.Sub(now), isInTime(at, nextRun)
 }
 
 // retryAt returns the run that retries the failed run r at now.

@@ -55,11 +55,15 @@ type Run struct {
 	Continues time.Time `json:"continues,omitzero"`
 	// Manual is set for a run that was started with [Election.RunNow] or [Election.AskRun].
 	Manual bool `json:"manual,omitempty"`
-	// Canceled is set if [Election.AskCancel] ended the run. Failure then says so too.
+	// Canceled is set if [Election.AskCancel] ended the run. Failure then says so too. Without
+	// Ended, the run is still being canceled, and will not be resumed.
 	Canceled bool `json:"canceled,omitempty"`
 	// LeftoversKilled is set if the job's command exited, but processes that it had started had to be killed, so that its
 	// work may be incomplete. See [Term.MarkLeftoversKilled].
 	LeftoversKilled bool `json:"leftovers_killed,omitempty"`
+	// AskedToStop is set if the job succeeded after it had been asked to stop. Its work is incomplete
+	// if it returns nil, or exits with 0, whenever it is stopped.
+	AskedToStop bool `json:"asked_to_stop,omitempty"`
 
 	wait time.Duration // until the next time of the schedule or a retry, if nothing is due
 }
@@ -107,6 +111,9 @@ func firstNonZero(a, b time.Time) time.Time {
 
 func (r Run) isSameRun(o Run) bool { return r.PID == o.PID && r.Began.Equal(o.Began) }
 
+// sharesRunWith reports whether r and o are attempts of one run.
+func (r Run) sharesRunWith(o Run) bool { return r.First().Equal(o.First()) }
+
 // resumeAt returns the run that resumes the unfinished run r at now.
 func (r Run) resumeAt(now time.Time) Run {
 	run := Run{Began: now, Due: r.dueAt(), Continues: r.First(), Manual: r.Manual, Attempt: r.Attempt, Retry: r.Retry}
@@ -131,6 +138,8 @@ func (r Run) givenUpError() error {
 // that, because a running job looks the same.
 func (r Run) Result() string {
 	switch {
+	case r.Canceled:
+		return "canceled"
 	case r.outOfAttempts():
 		return "given up"
 	case !r.Interrupted.IsZero() && r.Ended.IsZero():
@@ -139,8 +148,6 @@ func (r Run) Result() string {
 		return "crashed"
 	case r.Attempt == 0:
 		return "missed"
-	case r.Canceled:
-		return "canceled"
 	case r.Failure != "":
 		return "failed"
 	}
@@ -186,6 +193,7 @@ func (e *Election) peekJobRecord(ctx context.Context) (rec jobRecord, now time.T
 	}
 	if err == nil {
 		rec.clampFutureTimes(now)
+		rec.endCanceledRun(now)
 	}
 	return rec, now, err
 }
@@ -213,10 +221,14 @@ func (t *Term) beginRun(ctx context.Context, req runRequest) (run Run, due bool,
 	if rec.clampFutureTimes(now) {
 		log.Warn("the server's clock was set back, so runs that seem to start in the future count as started now", "now", now)
 	}
-	if last := rec.unmarkedAbandonedRun(); last != nil {
+	if last := rec.unmarkedAbandonedRun(now); last != nil {
 		last.Failure, rec.changed, rec.reportLast = fmt.Sprintf("abandoned after %d attempts", last.Attempt), true, true
 		log.Warn("skipping the job until its next time", "err", last.givenUpError())
 	}
+	if rec.endCanceledRun(now) {
+		rec.reportLast = true
+	}
+
 	run, due, refused := req.decide(&rec, now)
 	info := t.e.describeCaller(req, now)
 	switch {
@@ -282,11 +294,13 @@ func reportOf(r Run) lease.JobReport {
 // [ErrNotBegun]. If result is nil, End deletes the job's checkpoints and step results. After a failure, it
 // plans a retry as [Config].Attempts says.
 func (t *Term) End(ctx context.Context, run Run, result error) (Run, error) {
-	run.Canceled = result != nil && t.canceled()
-	if run.Canceled {
-		result = errors.New("canceled") // what the job returned only says how it was stopped
-	}
 	run, err := t.updateRun(ctx, run, func(rec *jobRecord, run *Run, now time.Time) {
+		run.Canceled = result != nil && (run.Canceled || t.canceled())
+		if run.Canceled {
+			run.endAsCanceled(now) // what the job returned only says how it was stopped
+			return
+		}
+
 		if result != nil {
 			text := cmp.Or(result.Error(), "an error with an empty message")
 			run.Failure = strings.ToValidUTF8(text[:min(len(text), maxTextBytes)], "?")
@@ -298,7 +312,8 @@ func (t *Term) End(ctx context.Context, run Run, result error) (Run, error) {
 		case errors.Is(result, ErrNotBegun):
 			run.Interrupted = now
 		case result != nil:
-			run.Ended, run.RetryAt = now, t.e.cfg.retryTime(rec, *run, now)
+			run.Ended = now
+			run.RetryAt = t.e.cfg.retryTime(rec, t.schedule, *run)
 		default:
 			run.Ended = now
 		}
@@ -324,6 +339,10 @@ func (t *Term) updateRun(ctx context.Context, run Run, change func(rec *jobRecor
 	if own := t.Run(); own.isSameRun(run) {
 		run.Attempt, run.LeftoversKilled = own.Attempt, own.LeftoversKilled // both may have changed since the run began
 	}
+	if i := slices.IndexFunc(rec.Runs, run.isSameRun); i >= 0 {
+		run.Canceled = rec.Runs[i].Canceled // the signal of AskCancel may not have arrived
+	}
+
 	change(&rec, &run, now)
 	rec.Runs = append(slices.DeleteFunc(rec.Runs, run.isSameRun), run)
 	if err = t.writeJobRecord(ctx, rec); err == nil {
@@ -338,6 +357,7 @@ var errInterrupted = errors.New("election: job interrupted")
 // finishRun stores the outcome of the term's run, whose function was called with ctx and returned result.
 func (t *Term) finishRun(ctx context.Context, result error) (Run, error) {
 	run := t.Run()
+	run.AskedToStop = result == nil && cmp.Or(ctx.Err(), t.ctx.Err()) != nil
 	if result == nil || t.stopCause(ctx) == nil || t.canceled() {
 		ctx, cancel := t.resultContext(ctx)
 		defer cancel()

@@ -55,7 +55,7 @@ func (rec *jobRecord) manualRun(now time.Time) Run {
 	run := Run{Began: now, Attempt: 1, Manual: true}
 	if last := rec.lastRun(); last != nil {
 		run.Due = last.dueAt()
-		if last.Attempt > 0 && (last.Ended.IsZero() || last.Failure != "") {
+		if state := rec.State(noRunner, now); state != RunSucceeded && state != RunMissed {
 			run.Continues = last.First()
 		}
 	}
@@ -73,11 +73,12 @@ func (e *Election) AskRun(ctx context.Context) (Run, error) {
 	if e.host.Session.OwnOnly() { // its role may not signal candidates
 		return Run{}, e.publicError(fabric.ErrNotCandidate)
 	}
-	before, err := e.lastRun(ctx)
+	job, err := e.observeJob(ctx)
 	if err != nil {
 		return Run{}, err
 	}
-	if pid, err := e.liveLeader(ctx); err == nil && pid != "" && pid == string(before.PID) && before.Ended.IsZero() {
+	before := job.lastAttempt()
+	if pid, err := e.liveLeader(ctx); err == nil && job.State(fabric.PID(pid), job.now) == RunInProgress {
 		return before, e.publicError(ErrTaken)
 	}
 	signal := electionrecord.StartRequest(before.Began)
@@ -89,7 +90,7 @@ func (e *Election) AskRun(ctx context.Context) (Run, error) {
 		case err != nil && time.Since(began) < runRequestTimeout:
 			return Run{}, err
 		case err != nil: // the job may take hours, so an outage of NATS does not end the wait
-		case !run.isSameRun(before) && (!run.Ended.IsZero() || !run.Interrupted.IsZero() || run.Failure != ""):
+		case !run.isSameRun(before) && run.hasOutcome():
 			return run, nil
 		case !run.isSameRun(before):
 			if pid, err := e.liveLeader(ctx); err != nil || pid != "" {

@@ -13,7 +13,7 @@ import (
 // storedRequestLevel is the protocol level from which every process stores a run request before it signals it.
 const storedRequestLevel = 4
 
-// resumedSignal is the payload with which ResumeJob signals the processes that follow a schedule. They only read the pause
+// resumedSignal is the payload with which wakeHosts signals the waiting processes. They only read the job
 // again, so it needs no proof of permission. Earlier releases ignore it.
 const resumedSignal = "resumed"
 

@@ -113,7 +113,10 @@ func (e *Election) runIfDue(
 		if wait == 0 && err == nil {
 			return 0
 		}
-		next, sched.justStarted = time.Now().Add(wait), sched.justStarted && err != nil
+		next = time.Now().Add(wait)
+		if err == nil {
+			sched.justStarted = false
+		}
 		stop(cmp.Or(err, errNothingDue))
 		return clockCheckInterval
 	})
@@ -135,7 +138,7 @@ func (e *Election) runIfDue(
 		}
 		if err == nil && !run.RetryAt.IsZero() {
 			e.logRetry(run, result)
-		} else if result != nil && !t.canceled() {
+		} else if result != nil && !run.Canceled {
 			e.cfg.Logger.Warn("job failed", "election", e.cfg.Name, "pid", e.node.PID(), "err", result)
 		}
 		if errors.Is(result, ErrNotBegun) {
@@ -197,9 +200,15 @@ func (t *Term) BeginNext(ctx context.Context, s Schedule) (run Run, due bool, er
 }
 
 func (t *Term) beginNext(ctx context.Context, function string, sched scheduleState) (run Run, due bool, err error) {
-	return t.beginRun(ctx, runRequest{function: function, calledAt: firstNonZero(sched.startedAt, time.Now()), followsSchedule: true, decide: func(rec *jobRecord, now time.Time) (Run, bool, error) {
-		return rec.decideScheduled(now, sched)
-	}})
+	decide := func(rec *jobRecord, now time.Time) (Run, bool, error) {
+		run, due, err := rec.decideScheduled(now, sched)
+		if rec.hasSchedule(sched) {
+			t.schedule = sched.Schedule
+		}
+		return run, due, err
+	}
+	calledAt := firstNonZero(sched.startedAt, time.Now())
+	return t.beginRun(ctx, runRequest{function: function, calledAt: calledAt, followsSchedule: true, decide: decide})
 }
 
 // timeUntilDue reads the job record without leading, and returns how long to sleep, or 0 if this node
@@ -213,12 +222,11 @@ func (e *Election) timeUntilDue(ctx context.Context, sched *scheduleState) (time
 	if errors.Is(err, ErrForeign) {
 		return 0, &lease.ForeignError{Key: bucketkey.ElectionValue(e.cfg.Name, electionrecord.JobValue)}
 	}
-	if err != nil || rec.Since.IsZero() || rec.unmarkedAbandonedRun() != nil {
+	if err != nil || rec.Since.IsZero() || rec.unmarkedAbandonedRun(now) != nil {
 		return 0, nil
 	}
-	if rec.pause.ActiveAt(now) && !rec.pause.Since.Equal(sched.loggedPause) {
-		sched.loggedPause = rec.pause.Since
-		e.cfg.Logger.Warn("the job is paused", "election", e.cfg.Name, "pid", e.node.PID(), "by", rec.pause.By, "reason", rec.pause.Reason)
+	if rec.pause.ActiveAt(now) {
+		sched.loggedPause = e.logPause(rec.pause, sched.loggedPause)
 	}
 	if info := e.describeCaller(runRequest{calledAt: sched.startedAt, followsSchedule: true}, now); rec.isNewCaller(info) || rec.isNameClash(info, now) && rec.isNewRival(info.command) {
 		return 0, nil

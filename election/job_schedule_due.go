@@ -6,11 +6,16 @@ import (
 	"time"
 )
 
+// hasSchedule reports whether sched is in effect.
+func (rec *jobRecord) hasSchedule(sched scheduleState) bool {
+	return sched.id == "" || sched.id == rec.Schedule
+}
+
 // selectSchedule decides whose schedule is in effect, and reports whether it is sched. The running process that started
 // last decides. One that has just started knows that without reading the others' records.
 func (rec *jobRecord) selectSchedule(now time.Time, sched scheduleState) (own bool) {
 	switch {
-	case sched.id == "" || sched.id == rec.Schedule:
+	case rec.hasSchedule(sched):
 		return true
 	case rec.Schedule == "": // a new job, or a record of an older release: decideScheduled compares Next instead
 		rec.changed = rec.changed || sched.justStarted
@@ -55,7 +60,7 @@ func (rec *jobRecord) decideScheduled(now time.Time, sched scheduleState) (run R
 	if len(rec.Runs) > 0 {
 		last = *rec.lastRun()
 	}
-	if rec.Resumable() && !paused {
+	if rec.State(noRunner, now).awaitsResume() && !paused {
 		if run, due = rec.resumeOrGiveUp(now, sched, own); due {
 			return run, true, nil
 		}
@@ -118,7 +123,9 @@ func (rec *jobRecord) updateNext(now time.Time, sched scheduleState, last Run) (
 		}
 		next, err = rec.skipTimesUntil(end, sched)
 	}
-	if err == nil && (last.Canceled || sched.overlap == OverlapSkip) && last.Attempt > 0 && !next.After(last.Ended) {
+
+	dueDuringRun := err == nil && last.Attempt > 0 && !next.After(last.Ended)
+	if dueDuringRun && (last.Canceled || sched.overlap == OverlapSkip) {
 		rec.lastRun().Skipped, rec.reportSkip = next, true
 		next, err = rec.skipTimesUntil(last.Ended, sched)
 	}

@@ -30,7 +30,9 @@ type Term struct {
 
 	checkingCancel atomic.Bool // handleCancel is reading the stored request
 
-	runProgress *stepTracker // the progress of that run; only the job's goroutine uses it
+	// Only the job's goroutine uses the fields below.
+	runProgress *stepTracker // the progress of that run
+	schedule    Schedule     // the schedule that is in effect, if this process follows it
 }
 
 func newTerm(e *Election, router *signalRouter, g *lease.Grant) *Term {

@@ -22,6 +22,9 @@ func actionEvents(p kv.Past) []Event {
 		e.Type, e.Text = JobPaused, fmt.Sprintf("%s paused %s %s", r.PID, r.Name, r.Detail)
 	case actionrecord.ResumeJob:
 		e.Type, e.Text = JobResumed, fmt.Sprintf("%s resumed %s", r.PID, r.Name)
+	case actionrecord.CancelJob:
+		e.Type, e.Text = JobRan, fmt.Sprintf("%s canceled %s between two attempts", r.PID, r.Name)
+		e.Reason = string(Canceled)
 	case actionrecord.ResetConsumer:
 		e.Type, e.Text = Reset, fmt.Sprintf("%s reset consumer group %s to %s", r.PID, r.Name, r.Detail)
 	default:

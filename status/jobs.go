@@ -53,6 +53,10 @@ type Job struct {
 	Slow bool `json:"slow,omitempty"`
 	// LeftoversKilled is set if the command of the last run exited, but processes that it had started had to be killed.
 	LeftoversKilled bool `json:"leftovers_killed,omitempty"`
+	// AskedToStop is set if the last run succeeded after it had been asked to stop.
+	AskedToStop bool `json:"asked_to_stop,omitempty"`
+	// Failing is set if a run has failed, was abandoned or was missed, and none has succeeded since.
+	Failing bool `json:"failing,omitempty"`
 	// Rivals are the commands of other jobs that have the same name by mistake, and are skipped.
 	Rivals []string `json:"rivals,omitempty"`
 
@@ -68,9 +72,11 @@ type Job struct {
 	// ScheduleConflict is set if the hosts have different schedules, and no deployment seems to be in progress.
 	ScheduleConflict bool `json:"schedule_conflict,omitempty"`
 
-	resumable      bool      // see [election.Job.Resumable]
-	pauseEnded     time.Time // when the last pause ended, if it has
-	pauseIgnoredBy string    // a host that has started the job during its pause, or would do so
+	state          election.RunState
+	failures       []election.Run // see [election.Job.Failures]
+	countsFrom     time.Time      // the time after which the next run is due; it should be in the past
+	pauseEnded     time.Time      // when the last pause ended, if it has
+	pauseIgnoredBy string         // a host that has started the job during its pause, or would do so
 }
 
 // A Result says how a run of a [Job] went.
@@ -100,6 +106,8 @@ func (j *Job) Outcome() string {
 		return string(j.Result) + ": " + j.Failure
 	case j.Result == Succeeded && j.LeftoversKilled:
 		return "ok, but leftovers killed"
+	case j.Result == Succeeded && j.AskedToStop:
+		return "ok, after a request to stop"
 	case j.Result == Interrupted && j.Failure != "":
 		return "not started: " + strings.TrimPrefix(j.Failure, election.ErrNotBegun.Error()+": ")
 	}
@@ -114,9 +122,8 @@ func (j *Job) Took() time.Duration {
 	return j.Ended.Sub(j.Began)
 }
 
-// jobLateTolerance is how late a job may start or be resumed before that is a problem. A crashed host is
-// replaced sooner.
-const jobLateTolerance = 5 * time.Minute
+// jobLateTolerance is how late a job may start or be resumed before that is a problem.
+const jobLateTolerance = electionrecord.LateTolerance
 
 // readJobs reads the records of all jobs. While the fabric has no job, it saves the request unless an
 // election has changed, or is led by a process that is about to start a job.
@@ -186,19 +193,22 @@ func (s *snapshot) addJobs(f *Fabric) {
 // jobOf returns the state of a job at now. leader is the leader of its election.
 func jobOf(name string, stored *election.Job, leader fabric.PID, now time.Time) Job {
 	if len(stored.Runs) == 0 {
-		return Job{Name: name, Result: NotRunYet, Next: stored.Next, Overdue: now.Sub(stored.Next) > jobLateTolerance}
+		overdue := now.Sub(stored.Next) > jobLateTolerance
+		return Job{Name: name, Result: NotRunYet, Next: stored.Next, Overdue: overdue, state: election.RunNone, countsFrom: stored.Since}
 	}
 	last := stored.Runs[len(stored.Runs)-1]
 	j := Job{
 		Name: name, Result: Result(last.Result()), Failure: last.Failure, Command: last.Command,
 		PID: last.PID, Host: last.Host, By: cmp.Or(last.By, last.Host), Began: last.Began, Ended: newest(last.Ended, last.Interrupted),
 		Attempt: last.Attempt, Due: last.Due, Next: stored.Next, Success: stored.Success, Rivals: stored.Rivals,
-		Retry: last.Retry, Skipped: last.Skipped, LeftoversKilled: last.LeftoversKilled, resumable: stored.Resumable(),
+		Retry: last.Retry, Skipped: last.Skipped, LeftoversKilled: last.LeftoversKilled, AskedToStop: last.AskedToStop,
+		state: stored.State(leader, now), failures: stored.Failures(leader, now), countsFrom: newest(stored.Since, newest(last.Due, last.Began)),
 	}
-	if j.Ended.IsZero() && j.Failure == "" && leader == last.PID {
+	j.Failing = slices.ContainsFunc(j.failures, func(r election.Run) bool { return Result(r.Result()).Bad() })
+	if j.state == election.RunInProgress {
 		j.Result = Running
 	}
-	if !last.RetryAt.IsZero() && now.Sub(last.RetryAt) <= jobLateTolerance { // after that, no host is left to retry it
+	if j.state == election.RunInBackoff && now.Sub(last.RetryAt) <= jobLateTolerance { // after that, no host is left to retry it
 		j.Result, j.RetryAt = Retrying, last.RetryAt
 	}
 	for _, r := range stored.Runs {

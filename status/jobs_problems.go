@@ -1,9 +1,11 @@
 package status
 
 import (
+	"cmp"
 	"regexp"
 	"time"
 
+	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/internal/names"
 )
 
@@ -17,7 +19,8 @@ func (f *Fabric) checkJobs() {
 		if names.Check("election", j.Name) != nil {
 			continue
 		}
-		f.checkLastRun(j)
+		f.checkJobFailures(j)
+		f.checkJobClock(j)
 		f.checkJobHosts(j)
 		f.checkJobTiming(j)
 		f.checkJobPause(j)
@@ -47,34 +50,78 @@ func (f *Fabric) checkJobTiming(j *Job) {
 		f.addJobProblem(CodeJobSlow, j, cancel, "%s has been running%s for %s, but usually takes %s", j.Name, onHost(j.By), age, ago(j.MedianTook))
 	case j.Overdue && j.Result == NotRunYet:
 		f.addJobProblem(CodeJobOverdue, j, checkHosts, "%s is overdue: its first run was due %s ago", j.Name, ago(f.Time.Sub(j.Next)))
-	case j.Overdue && !j.resumable: // checkLastRun reports a run that waits to be resumed
+	case j.Overdue && !j.awaitsResume(): // checkJobFailures reports that
 		f.addJobProblem(CodeJobOverdue, j, checkHosts, "%s is overdue: it last started %s ago", j.Name, age)
 	}
 }
 
-// checkLastRun reports a last run that did not succeed.
-func (f *Fabric) checkLastRun(j *Job) {
-	fix := "fix the cause, then rerun the job: " + f.command("job run %s", j.Name)
-	if j.Result == JobFailed {
-		log := "its log"
-		if j.By != j.Host && names.CheckPID(j.By) == nil {
-			log = "the log of " + j.By
-		}
-		fix = "read " + log + onHost(j.Host) + ", " + fix
-	}
+// awaitsResume reports whether the last run needs a host that resumes it.
+func (j *Job) awaitsResume() bool {
+	return j.state == election.RunInterrupted || j.state == election.RunCrashed
+}
+
+// checkJobFailures reports each way in which runs have failed since the last success. Neither a new
+// run nor a failure of another kind ends such a problem, because its alert would have to wait anew.
+func (f *Fabric) checkJobFailures(j *Job) {
+	rerun := "fix the cause, then rerun the job: " + f.command("job run %s", j.Name)
 	since := func(t time.Time) string { return ago(f.Time.Sub(t)) }
+
+	var unresumed *election.Run
+	for _, r := range j.failures {
+		by := cmp.Or(r.By, r.Host)
+		switch result := Result(r.Result()); {
+		case result == JobFailed && exitCodeFailure.MatchString(r.Failure):
+			f.addJobProblem(CodeJobFailed, j, readLogAdvice(r)+rerun, "%s failed%s %s ago with %s", j.Name, onHost(by), since(r.Ended), r.Failure)
+		case result == JobFailed:
+			f.addJobProblem(CodeJobFailed, j, readLogAdvice(r)+rerun, "%s failed%s %s ago", j.Name, onHost(by), since(r.Ended))
+		case result == GivenUp:
+			f.addJobProblem(CodeJobAbandoned, j, rerun, "%s was abandoned after %d crashes, the last%s", j.Name, r.Attempt, onHost(by))
+		case result == Missed:
+			f.addJobProblem(CodeJobMissed, j, rerun, "%s was missed %s ago: no host was running in time", j.Name, since(r.Due))
+		case r.Failure != "":
+			f.addJobProblem(CodeJobNotStarted, j, rerun, "%s could not start%s %s ago, and no other host has run it", j.Name, onHost(by), since(r.Interrupted))
+		default:
+			unresumed = &r
+		}
+	}
+
+	const text = "%s was interrupted%s, and no host has resumed it"
+	needsHost := j.awaitsResume() && j.Failure == "" && j.Paused == nil
+	waited := f.Time.Sub(newest(newest(j.Began, j.Ended), j.pauseEnded))
 	switch {
-	case j.Result == JobFailed && exitCodeFailure.MatchString(j.Failure):
-		f.addJobProblem(CodeJobFailed, j, fix, "%s failed%s %s ago with %s", j.Name, onHost(j.By), since(j.Ended), j.Failure)
-	case j.Result == JobFailed:
-		f.addJobProblem(CodeJobFailed, j, fix, "%s failed%s %s ago", j.Name, onHost(j.By), since(j.Ended))
-	case j.Result == GivenUp:
-		f.addJobProblem(CodeJobAbandoned, j, fix, "%s was abandoned after %d crashes, the last%s", j.Name, j.Attempt, onHost(j.By))
-	case j.Result == Missed:
-		f.addJobProblem(CodeJobMissed, j, fix, "%s was missed %s ago: no host was running in time", j.Name, since(j.Due))
-	case j.Result == Interrupted && j.Failure != "":
-		f.addJobProblem(CodeJobNotStarted, j, fix, "%s could not start%s %s ago, and no other host has run it", j.Name, onHost(j.By), since(j.Ended))
-	case j.resumable && j.Result != Running && j.Paused == nil && f.Time.Sub(newest(newest(j.Began, j.Ended), j.pauseEnded)) > jobLateTolerance:
-		f.addJobProblem(CodeJobInterrupted, j, fix, "%s was interrupted%s, and no host has resumed it", j.Name, onHost(j.By))
+	case needsHost && waited > jobLateTolerance:
+		f.addJobProblem(CodeJobInterrupted, j, rerun, text, j.Name, onHost(j.By))
+	case unresumed != nil:
+		f.addJobProblem(CodeJobInterrupted, j, rerun, text, j.Name, onHost(cmp.Or(unresumed.By, unresumed.Host)))
+	}
+}
+
+// readLogAdvice returns the beginning of a fix that says where the output of r is.
+func readLogAdvice(r election.Run) string {
+	log := "its log"
+	if r.By != r.Host && names.CheckPID(r.By) == nil {
+		log = "the log of " + r.By
+	}
+	return "read " + log + onHost(r.Host) + ", "
+}
+
+// futureTolerance is how far in the future a stored time may be before that is a problem. It allows
+// for small differences between the servers' clocks.
+const futureTolerance = time.Minute
+
+// checkJobClock reports a pause, run or schedule that began in the future. The job does not repeat a
+// time, so it waits until the server's clock has caught up.
+func (f *Fabric) checkJobClock(j *Job) {
+	const (
+		cause = "the NATS server's clock was ahead then, or is behind now"
+		fix   = "synchronize the clocks of the NATS servers; "
+	)
+	switch ahead := j.countsFrom.Sub(f.Time); {
+	case j.Paused != nil && j.Paused.Since.Sub(f.Time) > futureTolerance:
+		f.addJobProblem(CodeJobClockSkew, j, fix+"then pause the job again, or resume it: "+f.command("job resume %s", j.Name),
+			"the pause of %s began %s in the future: "+cause, j.Name, ago(j.Paused.Since.Sub(f.Time)))
+	case ahead > futureTolerance:
+		f.addJobProblem(CodeJobClockSkew, j, fix+"then wait, or stop the job's hosts and reset it: "+f.command("job delete %s", j.Name),
+			"%s is not due, because its last run or its schedule began %s in the future: "+cause, j.Name, ago(ahead))
 	}
 }

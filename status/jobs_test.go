@@ -86,11 +86,11 @@ func TestJobs(t *testing.T) {
 			Succeeded, "x left processes behind on ams, which were killed, so its work may be incomplete",
 		},
 		{
-			"it will be retried", election.Job{Runs: run(func(r *election.Run) { r.Ended, r.Failure, r.RetryAt = at(2, 4), "exit code 4", at(2, 9) })}, "", at(2, 9),
+			"it will be retried", election.Job{Period: 12 * time.Hour, Runs: run(func(r *election.Run) { r.Ended, r.Failure, r.RetryAt = at(2, 4), "exit code 4", at(2, 9) })}, "", at(2, 9),
 			Retrying, "",
 		},
 		{
-			"no host retries it", election.Job{Runs: run(func(r *election.Run) { r.Ended, r.Failure, r.RetryAt = at(2, 4), "exit code 4", at(2, 8) })}, "", at(2, 9),
+			"no host retries it", election.Job{Period: 12 * time.Hour, Runs: run(func(r *election.Run) { r.Ended, r.Failure, r.RetryAt = at(2, 4), "exit code 4", at(2, 8) })}, "", at(2, 9),
 			JobFailed, "x failed on ams 5h ago with exit code 4",
 		},
 		{"a crontab without hosts", election.Job{Period: 12 * time.Hour, Runs: ended}, "", at(3, 16), Succeeded, "x is overdue: it last started 1d ago"},

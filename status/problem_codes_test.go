@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
@@ -27,7 +28,7 @@ func TestProblemCodesInJSON(t *testing.T) {
 		{Fabric{Gone: failed(Departure{}), Elections: []Election{{Name: "e", Lost: "b"}}}, []string{"member_failed", "no_leader"}},
 		{Fabric{Elections: []Election{{Name: "e", Foreign: true}}}, []string{"foreign_record"}},
 		{Fabric{Groups: []Group{{Name: "g", Total: 2, Held: 1}}}, []string{"group_unassigned"}},
-		{Fabric{Jobs: []Job{{Name: "j", Result: JobFailed}}}, []string{"job_failed"}},
+		{Fabric{Jobs: []Job{{Name: "j", failures: []election.Run{{Attempt: 1, Ended: now, Failure: "x"}}}}}, []string{"job_failed"}},
 		{Fabric{Mail: []Mail{{PID: "b", Waiting: 1}}}, []string{"mail_undelivered"}},
 		{Fabric{Groups: []Group{{Name: "g", Members: []Holder{{}}}}, Streams: []Stream{{Name: "S", Group: "g", Members: 1, Stuck: []Stuck{{Crashes: 1}}}}}, []string{"consumer_stuck"}},
 	} {

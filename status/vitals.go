@@ -96,7 +96,7 @@ func (f *Fabric) mayLackLease(d *Departure) bool {
 // guestsToAsk returns the most recent processes that hold a PID without being members, such as the hosts of jobs. It
 // returns some only if a job has lost its hosts and there is no coordinator, whose renewals would prove that writes work.
 func (r *reader) guestsToAsk(ctx context.Context, f *Fabric) (pids []fabric.PID) {
-	if f.Coordinator.Current || !slices.ContainsFunc(f.Jobs, func(j Job) bool { return j.NoHost || j.resumable && j.Result != Running }) {
+	if f.Coordinator.Current || !slices.ContainsFunc(f.Jobs, func(j Job) bool { return j.NoHost || j.awaitsResume() }) {
 		return nil
 	}
 	claims, _ := r.bucket.BulkList(ctx, bucketkey.AllPIDClaims) // on an error, only the members are asked

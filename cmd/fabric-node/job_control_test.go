@@ -47,7 +47,7 @@ func TestJobRetries(t *testing.T) {
 	shop := inShop(t, s.URL())
 	const failsOnce = `grep -q dumped "$FABRIC_NOTE" || { echo dumped >"$FABRIC_NOTE"; exit 3; }`
 	startInShop(t, s.URL(), "lead backup --once 1h --attempts 2 --backoff 10ms", failsOnce).exits(exit.OK)
-	shop(exit.OK, "job show backup").stdout("exit code 3; retry after", " 2  ok")
+	shop(exit.OK, "job show backup").stdout("exit code 3; retry after", " 1        0  ok")
 	startInShop(t, s.URL(), "lead report --once 1h --attempts 2 --backoff 10ms", "exit 3").exits(3)
 
 	// The invocation that failed succeeds with the retry of another host.
@@ -63,7 +63,7 @@ func TestCronSkipsOverlapsAndRetries(t *testing.T) {
 	s := natstest.Start(t)
 	command(t, "cron", "-k", "shop", "-s", s.URL(), "--overlap", "skip", "--attempts", "2", "--backoff", "10ms", "@every 3s", "sync",
 		"--", "sh", "-c", `grep -q slept "$FABRIC_NOTE" || { echo slept >"$FABRIC_NOTE"; sleep 3; exit 3; }`).start()
-	untilPrinted(t, `exit code 3; retry after 0s\n.* skipped: .*\n.* 2  ok`, "cron", "sync", "-k", "shop", "-s", s.URL())
+	untilPrinted(t, `exit code 3; retry after 0s\n.* skipped: .*\n.* 1 +0  ok`, "cron", "sync", "-k", "shop", "-s", s.URL())
 }
 
 func TestRetryFlagsAreChecked(t *testing.T) {

@@ -37,6 +37,9 @@ const (
 	ResumeJob Action = "resume"
 )
 
+// CancelJob means that a run of the job Name was canceled between two attempts.
+const CancelJob Action = "cancel"
+
 // ResetConsumer means that the consumer group Name was moved to the position in Detail.
 const ResetConsumer Action = "reset"
 

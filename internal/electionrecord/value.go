@@ -3,7 +3,10 @@
 // in package lease, because it is the same for elections and rosters.
 package electionrecord
 
-import "encoding/json"
+import (
+	"encoding/json"
+	"time"
+)
 
 // The names of the values that package election stores among those of its users. bucketkey.ElectionValue returns their keys.
 const (
@@ -13,6 +16,10 @@ const (
 	PauseValue      = "fabric_pause"       // a [Pause]
 	RunRequestValue = "fabric_run_request" // see [StoreRunRequest]
 )
+
+// LateTolerance is how late a job may start, be resumed or be retried before that is a problem. A
+// crashed host is replaced sooner.
+const LateTolerance = 5 * time.Minute
 
 // ParseJob parses the value [JobValue]. A nil value is a job that has never run.
 //

@@ -29,7 +29,7 @@ var (
 	// The label is job_name, because Prometheus reserves the label job.
 	JobSuccess          = &Family{Name: "job_last_success_timestamp", Unit: "seconds", Help: "When the job last succeeded, in Unix time.", Labels: []string{"job_name"}}
 	JobDuration         = &Family{Name: "job_last_duration", Unit: "seconds", Help: "The duration of the job's last completed run.", Labels: []string{"job_name"}}
-	JobFailed           = &Family{Name: "job_failed", Help: "1 if the last run of the job failed, was abandoned or was missed.", Labels: []string{"job_name"}}
+	JobFailed           = &Family{Name: "job_failed", Help: "1 if a run of the job failed, was abandoned or was missed, and none has succeeded since.", Labels: []string{"job_name"}}
 	JobOverdue          = &Family{Name: "job_overdue", Help: "1 if the job should have started again by now.", Labels: []string{"job_name"}}
 	JobSlow             = &Family{Name: "job_slow", Help: "1 while a run has taken three times as long as the job's median, and at least five minutes longer.", Labels: []string{"job_name"}}
 	JobHosts            = &Family{Name: "job_hosts", Help: "Processes that follow the job's schedule. Absent if the job has no schedule, or if the number is unknown.", Labels: []string{"job_name"}}
@@ -173,7 +173,7 @@ func jobSamples(j status.Job) (all []Sample) {
 		add(JobSuccess, unixSeconds(j.Success))
 	}
 	add(JobDuration, j.LastTook.Seconds())
-	add(JobFailed, boolValue(j.Result.Bad()))
+	add(JobFailed, boolValue(j.Failing))
 	add(JobOverdue, boolValue(j.Overdue))
 	add(JobSlow, boolValue(j.Slow))
 	add(JobScheduleConflict, boolValue(j.ScheduleConflict))

@@ -179,26 +179,8 @@ func listRuns(ctx context.Context, a *cli.App, name string) error {
 }
 
 func runsTable(o runsObject) *screen.Table {
-	t := screen.NewTable("STARTED", ">TOOK", "HOST", ">ATTEMPT", "RESULT")
-	for _, r := range o.Runs {
-		result := cmp.Or(r.Failure, r.Result())
-		switch {
-		case o.Job != nil && o.Job.Result == status.Running && o.Job.Began.Equal(r.Began):
-			result = "running"
-		case result == "interrupted":
-			result += ": its process was stopped"
-		case result == "crashed":
-			result += ": its process was killed or lost its lease"
-		}
-		if !r.RetryAt.IsZero() {
-			result += fmt.Sprintf("; retry after %v", r.RetryAt.Sub(r.Ended).Round(time.Second))
-		}
-		if r.LeftoversKilled {
-			result += ", but processes that it left behind were killed"
-		}
-		if r.Manual {
-			result += " (manual)"
-		}
+	t := screen.NewTable("STARTED", ">TOOK", "HOST", ">RETRY", ">CRASHES", "RESULT")
+	for i, r := range o.Runs {
 		ended := r.Ended
 		if ended.IsZero() {
 			ended = r.Interrupted
@@ -207,12 +189,52 @@ func runsTable(o runsObject) *screen.Table {
 		if r.By != "" && r.By != host {
 			host += " (" + r.By + ")"
 		}
-		t.Add(formatTime(r.Began, time.DateTime), formatElapsed(r.Began, ended), host, r.Retry+r.Attempt, result)
+		t.Add(formatTime(r.Began, time.DateTime), formatElapsed(r.Began, ended), host, r.Retry, max(r.Attempt-1, 0), o.describeResult(i))
 		if !r.Skipped.IsZero() {
-			t.Add(formatTime(r.Skipped, time.DateTime), "", "", "", "skipped: the run above was in progress")
+			t.Add(formatTime(r.Skipped, time.DateTime), "", "", "", "", "skipped: the run above was in progress")
 		}
 	}
 	return t
+}
+
+// describeResult says how the attempt o.Runs[i] went.
+func (o runsObject) describeResult(i int) string {
+	r := o.Runs[i]
+	var current status.Result // only status knows whether the last attempt runs, or will be retried
+	if o.Job != nil && o.Job.Began.Equal(r.Began) {
+		current = o.Job.Result
+	}
+
+	result := cmp.Or(r.Failure, r.Result())
+	switch {
+	case current == status.Running && r.Canceled:
+		result = "running, but being canceled"
+	case current == status.Running:
+		result = "running"
+	case result == "interrupted":
+		result += ": its process was stopped"
+	case result == "crashed":
+		result += ": its process was killed or lost its lease"
+	case r.AskedToStop:
+		result += ", after a request to stop"
+	}
+
+	replaced := i+1 < len(o.Runs) && o.Runs[i+1].Retry != r.Retry+1
+	switch {
+	case r.RetryAt.IsZero():
+	case replaced, current == status.JobFailed:
+		result += "; not retried"
+	default:
+		result += fmt.Sprintf("; retry after %v", r.RetryAt.Sub(r.Ended).Round(time.Second))
+	}
+
+	if r.LeftoversKilled {
+		result += ", but processes that it left behind were killed"
+	}
+	if r.Manual {
+		result += " (manual)"
+	}
+	return result
 }
 
 type labeledLine struct{ label, value string }

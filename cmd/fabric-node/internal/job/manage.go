@@ -44,8 +44,9 @@ func newShow(a *cli.App) *cobra.Command {
 		Use:   "show NAME",
 		Short: "Show a job's schedule, hosts and last ten runs",
 		Long: `Show the command, schedule, time zone and hosts of the job NAME, and its last ten runs in
-this machine's time zone. ATTEMPT counts the failed attempts of a run, and its crashes since
-the last new checkpoint. The exit code is 4 if there is no such job.`,
+this machine's time zone. Each line is one attempt. RETRY counts the run's earlier failures,
+and CRASHES its earlier crashes since the last new checkpoint. In JSON these are "retry", and
+"attempt" minus one. The exit code is 4 if there is no such job.`,
 		Example: `  fabric-node job show -k shop backup`,
 		Args:    cli.Exactly(1, 1, "NAME"),
 		RunE:    a.OneShot(func(ctx context.Context, args []string) error { return showJob(ctx, a, args[0]) }),
@@ -92,11 +93,12 @@ func newCancel(a *cli.App) *cobra.Command {
 		Use:   "cancel NAME",
 		Short: "End the current run of a job",
 		Long: `End the current run of the job NAME, on whichever host it runs. The command gets SIGTERM,
-and SIGKILL after 20s or that host's --grace. No other host resumes the run, and the job
-runs again at its next time. The checkpoint is kept for job run.
+and SIGKILL after 20s or that host's --grace. A run that waits for a retry or for a host
+ends at once. No host continues the run, and the job runs again at its next time. The
+checkpoint is kept for job run.
 
-The exit code is 4 if the job does not exist or is not running. It is 5 if the command needs
-longer than 25s or --timeout to stop; the cancellation then continues.`,
+The exit code is 4 if the job does not exist or has no unfinished run. It is 5 if the host
+has not confirmed within 25s or --timeout, as after a crash; the cancellation then continues.`,
 		Example: `  fabric-node job cancel -k shop backup`,
 		Args:    cli.Exactly(1, 1, "NAME"),
 		RunE:    a.OneShot(func(ctx context.Context, args []string) error { return cancelRun(ctx, a, args[0]) }),
@@ -121,7 +123,7 @@ func cancelRun(ctx context.Context, a *cli.App, name string) error {
 		case errors.Is(err, errors.ErrUnsupported):
 			return &exit.Error{Code: exit.Failed, Err: err, Hint: "kill the job's command on " + run.Host}
 		case errors.Is(err, context.DeadlineExceeded):
-			return (&exit.Error{Code: exit.Timeout, Err: fmt.Errorf("%s has not stopped within %v, but may still do so", name, timeout)}).See(show)
+			return (&exit.Error{Code: exit.Timeout, Err: fmt.Errorf("%s has not stopped within %v, but may still do so; if its host has crashed, that takes its --ttl", name, timeout)}).See(show)
 		case err != nil:
 			return err
 		case !a.Table():
@@ -145,7 +147,8 @@ processes that follow its schedule, and remove it from all crontabs: a later lea
 would create the job again and run it at once. Fencing tokens still rise if the name is used
 again.
 
-The exit code is 1 if the job is running or has hosts, and 4 if there is no such job.`,
+The exit code is 1 if the job is running, has hosts or waits for a crontab's retry, and 4 if
+there is no such job.`,
 		Example: `  fabric-node job delete -k shop backup --dry-run
   fabric-node job delete -k shop backup --yes`,
 		Args: cli.Exactly(1, 1, "NAME"),
@@ -177,6 +180,10 @@ func DeleteElection(ctx context.Context, a *cli.App, confirm cli.Confirmation, d
 			users[i] = string(pid)
 		}
 		return cli.InUse(d.Kind, d.Name, users)
+	}
+	if errors.Is(err, election.ErrInUse) {
+		waiting := fmt.Errorf("%s was not deleted, because its run waits for a retry", d.Name)
+		return &exit.Error{Code: exit.Failed, Err: waiting, Hint: "end the run first: " + a.Command("job cancel %s", d.Name)}
 	}
 	if errors.Is(err, election.ErrNoElection) { // somebody else has just deleted it
 		return a.UnknownName(d.Kind, d.Name, nil)

@@ -32,7 +32,7 @@ func newPause(a *cli.App) *cobra.Command {
 		Use:   "pause NAME",
 		Short: "Keep a job from starting on any host",
 		Long: `Keep the job NAME from starting, until job resume or the end of --for. The pause survives
-restarts and deployments. A run in progress continues, and job run still works. A crontab's
+restarts and deployments. A run in progress continues, and job run still works. A crontab's new
 invocation says that the job is paused, and exits with code 0.
 
 Times that pass during the pause are neither missed nor made up. After a week, a pause
@@ -95,7 +95,7 @@ func newResume(a *cli.App) *cobra.Command {
 		Use:   "resume NAME",
 		Short: "End the pause of a job",
 		Long: `End the pause of the job NAME. It runs again at its next time; to run it sooner, use job run.
-A run that was interrupted during the pause is resumed.
+A run that was interrupted during the pause is resumed, if one of its hosts is waiting.
 
 The exit code is 0 even if the job is not paused, and 4 if there is no such job.`,
 		Example: `  fabric-node job resume -k shop backup`,

@@ -14,7 +14,8 @@ import (
 const maxListedJobs = 20
 
 func jobNeedsAttention(j status.Job) bool {
-	return j.Result.Bad() || j.Result == status.Retrying || j.Overdue || j.NoHost || j.ScheduleConflict || j.Slow || j.LeftoversKilled || j.Paused != nil
+	failed := j.Failing || j.Result.Bad() || j.Result == status.Retrying
+	return failed || j.Overdue || j.NoHost || j.ScheduleConflict || j.Slow || j.LeftoversKilled || j.Paused != nil
 }
 
 // jobsByUrgency returns a copy of jobs, with those that need attention first.
