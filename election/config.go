@@ -45,6 +45,14 @@ type Config struct {
 	// delayed.
 	Preempt bool
 
+	// Service says that the election should have a leader at all times. Package status then reports
+	// any time without one, even after an orderly shutdown, until [Election.Delete] retires the
+	// election. A term also counts as failed if, within its first minute, the process crashes or the
+	// function of [Election.Lead] returns unasked.
+	//
+	// Give all candidates the same value, because that of the last leader applies. Jobs ignore it.
+	Service bool
+
 	// Command names the program or function that does the job of [Election.Once] and [Election.Each]. It is
 	// UTF-8 of up to 256 bytes, and every observer can read it with each run. It is also how two different
 	// jobs that share a name by mistake are detected: see [ErrNameTaken]. By default, runs show the name of

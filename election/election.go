@@ -110,6 +110,7 @@ func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 	if e.cfg.Command != "" && p.Job == nil {
 		p.Job = e.jobLeasePolicy(nil).Job
 	}
+	p.Service = e.cfg.Service && p.Job == nil
 	var g *lease.Grant
 	for {
 		if g, err = e.claim.AcquireBy(ctx, c.policy(p, e.cfg)); err != nil {
@@ -148,9 +149,17 @@ func (e *Election) Lead(ctx context.Context, f func(context.Context, *Term) erro
 	})
 }
 
+// errReturnedEarly is the failure of a service whose function has returned nil.
+var errReturnedEarly = errors.New("the function returned within a minute, although a service should keep running")
+
 // reportResult records or logs the error that the function of Lead has returned. If the function had been told to
 // finish, its error does not mark the term as failed, because it probably only says how the work was interrupted.
 func (t *Term) reportResult(ctx context.Context, err error) {
+	unasked := ctx.Err() == nil && t.Valid()
+	if err == nil && unasked && t.e.cfg.Service && !t.grant.Stable() && !t.grant.Failed() {
+		t.Fail(errReturnedEarly)
+	}
+
 	if err == nil || errors.Is(err, fabric.ErrDraining) {
 		return
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/actionrecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -48,6 +49,19 @@ func TestGoldenLevel5Runs(t *testing.T) {
 	checkGolden(t, g, "retry-report", lease.JobReport{By: "a", Result: "failed", RetryInMS: 10000})
 	checkGolden(t, g, "skip-report", lease.JobReport{By: "a", Skipped: true})
 	g.Bytes("resumed-signal", []byte(resumedSignal))
+}
+
+// The fields that level 6 has added to a job and to the claim of a service are encoded as the golden
+// file says.
+func TestGoldenLevel6Health(t *testing.T) {
+	g := natstest.OpenGolden(t, "level6/health.txt")
+	at := time.Date(2027, 3, 1, 3, 0, 0, 0, time.UTC)
+	checkGolden(t, g, "stopped-run", Run{PID: "a", Began: at, Attempt: 1, AskedToStop: true})
+	job := Job{Runs: []Run{}, OlderFailures: []Run{{PID: "a", Began: at, Attempt: 1, Failure: "exit code 1"}}}
+	g.JSON("failing-job", natstest.Must(json.Marshal(job))(t))
+	claim := lease.ClaimRecord{Service: true, Stable: true, EarlierFailure: &lease.Failure{Text: "exit code 1", Count: 3, PID: "a"}}
+	g.JSON("service-claim", natstest.Must(json.Marshal(claim))(t))
+	g.Bytes("cancel-action", []byte(actionrecord.CancelJob))
 }
 
 // checkGolden checks that record is encoded and decoded as the golden file says.

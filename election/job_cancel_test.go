@@ -43,3 +43,44 @@ func TestCanceledRunWaitsForTheNextTime(t *testing.T) {
 		}
 	})
 }
+
+// A job that returns nil has succeeded, but its run says whether it had been asked to stop.
+func TestSuccessAfterARequestToStop(t *testing.T) {
+	for name, request := range map[string]func(*jobHosts){
+		"none":     func(*jobHosts) {},
+		"shutdown": func(h *jobHosts) { h.hosts["a"].cancel() },
+		"cancel":   func(h *jobHosts) { natstest.Must(h.operator.AskCancel(h.t.Context()))(h.t) },
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			h := newJobHosts(t, s, election.Config{}, func(ctx context.Context, term *election.Term) error {
+				_ = workFor(5, nil)(ctx, term)
+				return nil
+			})
+			defer h.stopAll()
+			a := h.callOnce("a", time.Hour)
+			h.at(2)
+			request(h)
+			<-a.ended
+
+			if run, want := h.lastRun(), name != "none"; run.Result() != "ok" || run.AskedToStop != want {
+				t.Errorf("the run is %+v, want a success with AskedToStop %t", run, want)
+			}
+		})
+	}
+}
+
+// A candidate of a job with a crashed runner stores the end of a run that was being canceled.
+func TestJobContinuesAfterACanceledCrash(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		j := startSteppedJob(t, s, false, 2)
+		defer j.stopAll()
+		j.crashLastRunner()
+		j.operate("cancel")
+		j.at(125)
+
+		j.expectStarts("60 120")
+		if run := j.runs()[0]; !run.Canceled || run.Ended.IsZero() {
+			t.Errorf("the first run is %+v, want it canceled and ended", run)
+		}
+	})
+}

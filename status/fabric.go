@@ -195,16 +195,21 @@ type Election struct {
 	Job bool `json:"job,omitempty"`
 	// Seat is set if the election is one of the slots of a [Limit].
 	Seat bool `json:"seat,omitempty"`
-	// Lost is the last leader, if it or its work failed and no candidate has taken over since.
+	// Service is set if the election should have a leader at all times: see election.Config.Service.
+	Service bool `json:"service,omitempty"`
+	// Lost is the last leader, if it or its work failed and no candidate has taken over since. After
+	// a single failure of work that is no Service, it is set for only three minutes.
 	Lost fabric.PID `json:"lost,omitempty"`
 	// Ended is when the last term ended, on the server's clock. It is zero during a term, or if the time is
 	// unknown.
 	Ended time.Time `json:"ended,omitzero"`
 	// PreemptionLoop is set while a preferred candidate keeps taking over and failing.
 	PreemptionLoop *PreemptionLoop `json:"preemption_loop,omitempty"`
-	// Failure is set if the work of the last leader has failed, until another leader has led for a minute or resigned.
+	// Failure is set if the work of a leader has failed, until another has led for a minute. Unless
+	// the election is a Service, a resignation clears it too.
 	Failure *Failure `json:"failure,omitempty"`
 
+	vacant     bool // a waiting candidate would have taken over by now
 	failedLast bool // Lost is set because of Failure, and not because of a crash
 }
 

@@ -16,9 +16,12 @@ import (
 const WorkFailed EventKind = "failing"
 
 const (
-	// successorTimeout is how long an election may stay vacant after a failed term before it counts as having no
+	// successorTimeout is how long an election may stay vacant after a term before it counts as having no
 	// candidate. That is enough for a waiting candidate to take over, and for a service manager to restart one.
 	successorTimeout = 5 * time.Second
+	// singleFailureTTL is how long one failure of an election that is no service is reported. Its
+	// caller has the error, so this is less than the five minutes after which a warning is an alert.
+	singleFailureTTL = 3 * time.Minute
 	// programFailureTTL is how long a process that has left with a failing program is reported. Kubernetes waits up
 	// to five minutes before it restarts such a process.
 	programFailureTTL = 10 * time.Minute
@@ -43,25 +46,59 @@ func failureOf(pid string, f *lease.Failure) *Failure {
 	return &Failure{PID: fabric.PID(printable(pid)), Text: printable(f.Text), Count: f.Count, Group: printable(f.Group)}
 }
 
-// addTermFailure adds the failure in the claim v to e. A new leader clears it by running for lease.StableAfter.
+// addTermFailure adds the failure in the claim v to e, and whether e lacks a leader. A new leader
+// clears the failure by running for lease.StableAfter.
 func (s *snapshot) addTermFailure(e *Election, v electionRecord) {
-	f, age := v.claim.Failure, s.now.Sub(v.entry.Stored)
-	if f == nil || v.foreign || e.Job || v.claim.Held() && age >= lease.StableAfter {
+	if v.foreign || e.Job {
+		return
+	}
+	e.Service = v.claim.Service
+	e.vacant = e.PID == "" && s.now.Sub(e.Ended) >= successorTimeout
+
+	f, age := v.claim.LastFailure(), s.now.Sub(v.entry.Stored)
+	crashedEarly := e.Service && e.PID == "" // a stable term would have removed the failure
+	if f == nil || v.claim.Held() && age >= lease.StableAfter && !crashedEarly {
 		return
 	}
 	e.Failure = failureOf(f.PID, f)
-	if !v.claim.Held() && age >= successorTimeout {
-		e.Lost, e.failedLast = e.Failure.PID, true
+
+	expired := !e.Service && f.Count <= 1 && age >= singleFailureTTL
+	if e.vacant && !v.claim.Held() && v.claim.Failure != nil && !expired {
+		e.Lost = e.Failure.PID
+		e.failedLast = true
 	}
+}
+
+// checkFailedTerms reports leaders that keep failing, whether or not one has just started again. It
+// also reports fewer failures if nobody has taken over, which for a service is CodeNoLeader.
+func (f *Fabric) checkFailedTerms(e Election) {
+	x := e.Failure
+	if x == nil || e.Seat {
+		return
+	}
+	p := Problem{Severity: Warning, Election: e.Name, Fix: "read the log of " + string(x.PID) + ", and fix the cause"}
+	if e.vacant {
+		p.Fix += f.retireElectionAdvice(e.Name)
+	}
+
+	details := f.command("history %s", e.Name)
+	switch {
+	case x.Count >= lease.FailureThreshold:
+		f.addProblem(CodeLeaderFailing, p, details, "the leaders of %s have failed %d times in a row, last %s: %s", e.Name, x.Count, x.PID, x.Text)
+	case e.failedLast && !e.Service:
+		f.addProblem(CodeLeaderFailing, p, details, "the last leader of %s, %s, has failed: %s", e.Name, x.PID, x.Text)
+	}
+}
+
+// retireElectionAdvice returns the end of a fix for an election without a leader.
+func (f *Fabric) retireElectionAdvice(name string) string {
+	return "; if the election is retired: " + f.command("election delete %s", name)
 }
 
 // checkFailures reports work that keeps failing.
 func (f *Fabric) checkFailures() {
 	for _, e := range f.Elections {
-		if x := e.Failure; x != nil && x.Count >= lease.FailureThreshold && !e.Seat && !e.failedLast { // otherwise it is CodeNoLeader
-			p := Problem{Severity: Warning, Election: e.Name, Fix: "read the log of " + string(x.PID) + ", and fix the cause"}
-			f.addProblem(CodeLeaderFailing, p, f.command("history %s", e.Name), "the leaders of %s have failed %d times in a row, last %s: %s", e.Name, x.Count, x.PID, x.Text)
-		}
+		f.checkFailedTerms(e)
 	}
 	for _, m := range f.Members {
 		if m.Failure != nil {

@@ -66,7 +66,7 @@ func TestFailingLeaders(t *testing.T) {
 		const failing = "the leaders of billing have failed 3 times in a row, last b3: exit code 7"
 		c.checkOnlyProblem("after three failures", status.CodeLeaderFailing, failing)
 		time.Sleep(5 * time.Second)
-		c.checkOnlyProblem("without a candidate", status.CodeNoLeader, "billing has had no leader since the work of b3 failed: exit code 7")
+		c.checkOnlyProblem("without a candidate", status.CodeLeaderFailing, failing)
 
 		term := lead(t, c.members["a"], "billing")
 		time.Sleep(lease.StableAfter - time.Second)

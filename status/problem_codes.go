@@ -31,8 +31,8 @@ const (
 
 // Codes of problems with elections and balance groups.
 const (
-	CodeNoLeader         Code = "no_leader"          // the leader has failed, and no candidate has taken over
-	CodeLeaderFailing    Code = "leader_failing"     // the work of three leaders in a row has failed
+	CodeNoLeader         Code = "no_leader"          // a leader has crashed or a service has stopped, and nobody has taken over
+	CodeLeaderFailing    Code = "leader_failing"     // the work of three leaders in a row has failed, or that of the last
 	CodeForeignRecord    Code = "foreign_record"     // natsfabric did not write the record of an election
 	CodeSlotHolderFailed Code = "slot_holder_failed" // a command under lead --at-most was interrupted by a crash
 	CodeGroupUnassigned  Code = "group_unassigned"   // indices or partitions have no holder

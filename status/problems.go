@@ -135,14 +135,18 @@ func (f *Fabric) checkAssignments(stalled bool) {
 		case e.Foreign:
 			p.Fix = "stop the program that wrote it, and delete the record as doctor describes"
 			f.addProblem(CodeForeignRecord, p, f.command("doctor"), "the record of election %s was not written by natsfabric", e.Name)
-		case e.Lost == "" || e.Job || e.Seat: // an interrupted job has its own problem, and a free slot is normal
+		case e.Job || e.Seat: // an interrupted job has its own problem, and a free slot is normal
+		case e.Lost == "" && e.Service && e.vacant:
+			p.Fix = "start a candidate, or read in its log why it cannot start" + f.retireElectionAdvice(e.Name)
+			f.addProblem(CodeNoLeader, p, details, "%s is a service, and has had no leader since the last one stopped", e.Name)
+		case e.Lost == "", e.failedLast && !e.Service: // checkFailedTerms reports the second
 		case e.failedLast:
-			p.causedBy, p.Fix = "", "fix the cause, then start a candidate; if the election is retired: "+f.command("election delete %s", e.Name)
+			p.causedBy, p.Fix = "", "fix the cause, then start a candidate"+f.retireElectionAdvice(e.Name)
 			f.addProblem(CodeNoLeader, p, details, "%s has had no leader since the work of %s failed: %s", e.Name, e.Lost, e.Failure.Text)
 		case stalled:
 			f.addProblem(CodeNoLeader, p, details, "%s has no leader", e.Name)
 		default:
-			p.Fix = "start a candidate; if the election is retired: " + f.command("election delete %s", e.Name)
+			p.Fix = "start a candidate" + f.retireElectionAdvice(e.Name)
 			f.addProblem(CodeNoLeader, p, details, "%s has had no leader since %s failed", e.Name, e.Lost)
 		}
 	}

@@ -50,7 +50,7 @@ func run(ctx context.Context, cfg fabric.Config, jobs int) error {
 		}
 	})
 
-	e, err := election.New(node, election.Config{Name: "resize"})
+	e, err := election.New(node, election.Config{Name: "resize", Service: true})
 	if err != nil {
 		return err
 	}

@@ -129,7 +129,7 @@ func SamplesOf(f *status.Fabric) (all []Sample) {
 	add(Readable, 1)
 	all = append(all, problemSamples(f)...)
 	for i, e := range f.Elections {
-		if !e.Job && !e.Seat && (e.Lost != "" || e.Foreign || e.PID != "" && i < maxElectionSamples) {
+		if !e.Job && !e.Seat && (e.Service || e.Lost != "" || e.Foreign || e.PID != "" && i < maxElectionSamples) {
 			add(Led, boolValue(e.PID != ""), e.Name)
 		}
 		if e.PreemptionLoop != nil {

@@ -70,20 +70,3 @@ func encodeMore(fields moreFields) json.RawMessage {
 		f.Text = truncateText(f.Text, len(f.Text)-1)
 	}
 }
-
-// Fail marks the grant as failed. Its release then stores err, and counts the failures in a row.
-func (g *Grant) Fail(err error) {
-	f := Failure{Text: failureText(err), Count: 1, PID: g.record.PID}
-	if earlier := g.earlierFailure(); earlier != nil {
-		f.Count += earlier.Count
-	}
-	g.failure.Store(&f)
-}
-
-// earlierFailure returns the failure of the previous grant, unless this one has lasted for StableAfter.
-func (g *Grant) earlierFailure() *Failure {
-	if time.Since(g.began) >= StableAfter {
-		return nil
-	}
-	return g.record.Failure
-}

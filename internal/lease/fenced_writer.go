@@ -239,15 +239,22 @@ func (g *Grant) read(ctx context.Context, key string) ([]byte, error) {
 // fenceUnknownWrites returns nil once the server can no longer store an earlier write of this grant whose
 // outcome is unknown.
 func (g *Grant) fenceUnknownWrites(ctx context.Context) error {
-	w := &g.writer
-	if !w.outcomeUnknown {
+	if !g.writer.outcomeUnknown {
 		return nil
 	}
+	return g.rewriteClaim(ctx)
+}
+
+// rewriteClaim stores the claim's record under a new revision. The caller holds the writer's sem.
+func (g *Grant) rewriteClaim(ctx context.Context) error {
+	w := &g.writer
+	w.outcomeUnknown = true // if this call fails, the next write continues it
+
 	var rev uint64
 	var err error
 	if w.pendingRewrite == nil {
-		r := g.record
-		r.Token, r.Failure, r.Nonce = g.Token, g.earlierFailure(), nuid.Next()
+		r := g.currentRecord()
+		r.Token, r.Nonce = g.Token, nuid.Next()
 		w.pendingRewrite = &r
 		rev, err = g.c.s.b.Settle(ctx, g.c.key, w.rev, encode(r), 0)
 	} else {
@@ -299,8 +306,8 @@ func (g *Grant) releaseClaim(to string, deleted bool) error {
 		}
 		w.rev, w.pendingRewrite = rev, nil
 	}
-	r := g.record
-	r.Failure = g.failure.Load()
+	r := g.currentRecord()
+	r.endWithFailure(g.failure.Load())
 	if report := g.report.Load(); report != nil {
 		r.Job = report
 	}

@@ -35,8 +35,8 @@ function staleSince() {
 // serviceElections returns the elections other than those of jobs and slots.
 const serviceElections = f => f.elections.filter(e => !e.job && !e.seat)
 
-// needsLeader is false for an election whose last leader resigned, as after a deployment or a one-off command.
-const needsLeader = e => Boolean(e.pid || e.lost || e.foreign)
+// needsLeader is false for an election that is no service and whose last leader resigned, as after a one-off command.
+const needsLeader = e => Boolean(e.pid || e.service || e.lost || e.foreign)
 
 const formatNumber = n => n.toLocaleString('en')
 const plural = (n, one, many = one + 's') => `${formatNumber(n)} ${n === 1 ? one : many}`

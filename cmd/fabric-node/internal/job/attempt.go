@@ -19,6 +19,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/work"
 )
@@ -171,12 +172,13 @@ func (s *supervisor) supervise(ctx context.Context, p permit, id work.ID, releas
 	stdin, done := s.commandInput()
 	defer done()
 	env := append(os.Environ(), "FABRIC_PID="+string(s.member.Node().PID())) // if a name occurs twice, the last value counts
+	began := time.Now()
 	result := process.Run(p.Context(), s.app, process.Spec{
 		Argv: s.argv, Env: append(env, more...), Stdin: stdin, Grace: s.grace, Shutdown: ctx, OnLoss: s.onLoss, Release: releaseUntimed,
 		OnStart: s.starts.Started,
 	})
 	if term, ok := p.(*election.Term); ok {
-		s.recordResult(ctx, term, result)
+		s.recordResult(ctx, term, result, time.Since(began))
 	}
 	switch {
 	case result.Outcome == process.NotStarted:
@@ -191,13 +193,20 @@ func (s *supervisor) supervise(ctx context.Context, p permit, id work.ID, releas
 	return exit.LeadershipLost(result.Cause)
 }
 
+// errExitedEarly is the failure of a service whose command has exited with 0.
+var errExitedEarly = errors.New("exit code 0 within a minute, although a service should keep running in the foreground")
+
 // recordResult marks the term with what went wrong, which is stored when the term or its run ends. The failure of a job is the
 // result of its function instead.
-func (s *supervisor) recordResult(ctx context.Context, term *election.Term, result process.Result) {
+func (s *supervisor) recordResult(ctx context.Context, term *election.Term, result process.Result, took time.Duration) {
 	if result.Outcome == process.Exited && result.Code == exit.Signal+int(syscall.SIGTERM) {
 		_ = pause.For(ctx, shutdownSignalDelay)
 	}
+
+	exitedUnasked := result.Outcome == process.Exited && ctx.Err() == nil && term.Context().Err() == nil
 	switch {
+	case s.isService() && exitedUnasked && result.Code == exit.OK && took < lease.StableAfter:
+		term.Fail(errExitedEarly)
 	case s.isJob && result.LeftoversStopped && result.Code == exit.OK:
 		term.MarkLeftoversKilled()
 	case !s.isJob && term.Context().Err() == nil:

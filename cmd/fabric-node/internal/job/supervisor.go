@@ -228,8 +228,12 @@ func (s *supervisor) runAsMember(ctx context.Context, ep cli.Endpoint, out *even
 	return result
 }
 
+// isService reports whether the command should be running on some host at all times.
+func (s *supervisor) isService() bool { return s.transfer && !s.isJob && s.atMost == 0 }
+
 func (s *supervisor) createElections() error {
 	cfg := election.Config{Grace: s.grace.Margin(), Priority: s.priority, Preempt: s.preempt, MaxLate: s.maxLate, Logger: s.app.Log}
+	cfg.Service = s.isService()
 	if s.maxLate > 0 { // the time spent waiting for NATS does not make a run missed
 		cfg.MaxLate = max(s.maxLate, time.Since(s.startedAt))
 	}

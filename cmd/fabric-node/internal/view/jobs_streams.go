@@ -137,10 +137,10 @@ func stuckKeysTable(f *status.Fabric, all bool) (t *screen.Table, rows int) {
 }
 
 // activeElections returns the elections that have a leader or should have one. It omits those of jobs and slots, and
-// those whose last leader resigned, as after a one-off command.
+// those of one-off commands that have ended.
 func activeElections(f *status.Fabric) []status.Election {
 	return slices.DeleteFunc(slices.Clone(f.Elections), func(e status.Election) bool {
-		return e.Job || e.Seat || e.PID == "" && e.Lost == "" && !e.Foreign
+		return e.Job || e.Seat || e.PID == "" && e.Lost == "" && !e.Foreign && !e.Service
 	})
 }
 
