@@ -75,6 +75,10 @@ func TestManifestsOnAnAPIServer(t *testing.T) {
 	contains(t, "the pods that the Service selects", run("get", "--namespace", "shop", "service/fabric-web", "-o", "jsonpath={.spec.selector}"),
 		`"app.kubernetes.io/name":"fabric-web"`)
 
+	out = run(append(apply, "--filename", filepath.Join(deployDir, "kubernetes", "servers.yaml"))...)
+	contains(t, "the applied servers", out, "statefulset.apps/nats", "service/nats-routes", "poddisruptionbudget.policy/nats")
+	contains(t, "the mode of the servers' secret", run("get", "--namespace", "shop", "statefulset/nats", "-o", "jsonpath={..defaultMode}"), fmt.Sprint(0o440))
+
 	// These show that the checks above can fail.
 	for change, edit := range map[string]*strings.Replacer{
 		"livenesProbe": strings.NewReplacer("livenessProbe", "livenesProbe"),

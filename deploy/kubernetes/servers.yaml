@@ -1,0 +1,106 @@
+# A cluster of three NATS servers with TLS and passwords, which pods reach as nats:4222.
+#   fabric-node server init secrets nats:4222
+#   kubectl create secret generic nats-server --from-file secrets/server.json
+#   kubectl create secret generic nats-client --from-file secrets/client.json --from-file secrets/fabric-ca.pem
+#   kubectl apply -f deploy/kubernetes/servers.yaml
+# In your pods, mount nats-client and name its client.json in NATS_CONTEXT, instead of using nats-login.
+# For a service that embeds its servers, use its image and its arguments below.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: nats
+  labels: {app.kubernetes.io/name: nats}
+spec:
+  replicas: 3  # as many as there are routes
+  serviceName: nats-routes
+  # No server becomes ready alone, so all must start together. Updates still replace one at a time.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {app.kubernetes.io/name: nats}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: nats}
+    spec:
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 30
+      # Two servers on one node would fail together. Remove this to try it on fewer than three nodes.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app.kubernetes.io/name: nats}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        fsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: server
+          image: registry.example.com/fabric-node:1
+          args: ["server", "--credentials", "/etc/fabric/server.json", "--routes", "nats-0.nats-routes:6222,nats-1.nats-routes:6222,nats-2.nats-routes:6222", "--store", "/var/lib/fabric", "--http", "0.0.0.0:8223"]
+          env:
+            # The server saves its login here, for commands that you run with kubectl exec.
+            - name: XDG_CACHE_HOME
+              value: /tmp
+          ports:
+            - {name: nats, containerPort: 4222}
+            - {name: routes, containerPort: 6222}
+            - {name: http, containerPort: 8223}
+          # While a server waits for its peers or catches up, it is alive but not ready.
+          livenessProbe:
+            httpGet: {path: /livez, port: 8223}
+          readinessProbe:
+            httpGet: {path: /readyz, port: 8223}
+            periodSeconds: 5
+          resources:
+            requests: {cpu: 100m, memory: 256Mi}
+            limits: {memory: 1Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: store, mountPath: /var/lib/fabric}
+            - {name: credentials, mountPath: /etc/fabric, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - name: credentials
+          secret: {secretName: nats-server, defaultMode: 0440}
+        - name: tmp
+          emptyDir: {sizeLimit: 64Mi}
+  volumeClaimTemplates:
+    - metadata: {name: store}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 10Gi}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: nats-routes
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true  # the servers must find each other before they are ready
+  selector: {app.kubernetes.io/name: nats}
+  ports:
+    - {name: routes, port: 6222}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: nats
+spec:
+  selector: {app.kubernetes.io/name: nats}
+  ports:
+    - {name: nats, port: 4222}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: nats
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: nats}
