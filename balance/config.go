@@ -8,6 +8,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/placement"
 )
@@ -18,6 +19,8 @@ const (
 	DefaultSettle  = 100 * time.Millisecond
 	// DefaultPartitions is a number of partitions that suits groups of up to a few hundred workers.
 	DefaultPartitions = 1024
+	// DefaultRequestWorkers is the default limit for concurrent calls of OnRequest.
+	DefaultRequestWorkers = 64
 	// DefaultRevokeTimeout is the default timeout of OnRevoke's context.
 	DefaultRevokeTimeout = 10 * time.Second
 	// DefaultProbation is the default limit for the probation of a PID that fails repeatedly.
@@ -200,6 +203,23 @@ type Config struct {
 	// If only partitions have moved, OnChange is not called, except in a strict mode without OnRevoke.
 	OnChange func(Share)
 
+	// OnRequest handles the requests that [Group.Request] sends to this member's keys; [KeyOf]
+	// returns the key. Its result becomes the reply, as in [fabric.Node.Handle], and package
+	// middleware can wrap it. It needs Partitions. The requests wait in a queue of their own, with
+	// the limits of the node's inbox, so the node's other handlers never see them.
+	//
+	// Each key's requests are handled one at a time, in the order of arrival, and different keys in
+	// parallel. OnRequest runs only between OnAssign and OnRevoke of the key's partition, under the
+	// rules of [Group.Handler]. Like OnAssign, it may be called before Join has returned.
+	//
+	// Leave cancels ctx and waits for the running calls, so OnRequest must not wait for Leave or
+	// Drain. To let the calls finish, use [Group.Drain] or [fabric.Node.Drain].
+	OnRequest func(ctx context.Context, m *fabric.Message) ([]byte, error)
+
+	// RequestWorkers limits how many calls of OnRequest run at once. A call that sends a request to
+	// another key keeps its worker meanwhile. Default [DefaultRequestWorkers], at most [MaxWorkers].
+	RequestWorkers int
+
 	// Logger receives state changes, and errors that no call can return. Default: the node's Logger.
 	Logger *slog.Logger
 }
@@ -219,6 +239,7 @@ func (c Config) withDefaults() (Config, error) {
 	if err := c.checkDivision(); err != nil {
 		return c, err
 	}
+	c.RequestWorkers = cmp.Or(c.RequestWorkers, DefaultRequestWorkers)
 	c.Weight = cmp.Or(c.Weight, 1)
 	c.RevokeTimeout = cmp.Or(c.RevokeTimeout, DefaultRevokeTimeout)
 	c.Probation = cmp.Or(c.Probation, DefaultProbation)
@@ -246,6 +267,10 @@ func (c Config) checkDivision() error {
 		return &ConfigError{"Layout", "a group with partitions has contiguous indices"}
 	case c.FixedPartitions && c.Partitions == 0:
 		return &ConfigError{"FixedPartitions", "it needs Partitions"}
+	case c.OnRequest != nil && c.Partitions == 0 && !c.Passive:
+		return &ConfigError{"OnRequest", "it needs Partitions"}
+	case c.RequestWorkers < 0 || c.RequestWorkers > MaxWorkers:
+		return outside("RequestWorkers", c.RequestWorkers, 0, MaxWorkers)
 	case c.PerZone && c.Partitions == 0:
 		return &ConfigError{"PerZone", "it needs Partitions"}
 	case c.PerZone && c.Zone == "" && !c.Passive:
@@ -288,7 +313,7 @@ func (c Config) kind() placement.Kind {
 
 // hasCallbacks reports whether c has any callback.
 func (c Config) hasCallbacks() bool {
-	return c.OnChange != nil || c.OnRevoke != nil || c.OnAssign != nil
+	return c.OnChange != nil || c.OnRevoke != nil || c.OnAssign != nil || c.OnRequest != nil
 }
 
 // moveBudget returns how many partitions may move in one view.

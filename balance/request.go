@@ -13,18 +13,11 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/placement"
-)
-
-const (
-	// headerKey marks a request to the owner of a key. Its value is the group, a slash, and the URL-escaped
-	// key.
-	headerKey = "Balance-Key"
-	// codeNotOwner is the error code with which a member refuses such a request without handling it.
-	codeNotOwner = "BalanceNotOwner"
+	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 // Request sends data to the owner of key's partition, which may be this member, and returns the reply. The
-// owner serves it with [Group.Handler]. While the partition moves or has no owner, Request waits and then
+// owner serves it with [Config.OnRequest]. While the partition moves or has no owner, Request waits and then
 // retries with the next owner. It never resends a request that a handler may have started. With
 // [Config.PerZone], the request goes to the owner in this member's zone.
 //
@@ -47,7 +40,7 @@ func (g *Group) Request(ctx context.Context, key string, data []byte) (*fabric.M
 		ctx, cancel = context.WithTimeout(ctx, fabric.DefaultRequestTimeout+g.node.Lease())
 		defer cancel()
 	}
-	header := nats.Header{headerKey: {g.cfg.Group + "/" + url.PathEscape(key)}}
+	groupKey := g.cfg.Group + "/" + url.PathEscape(key)
 	began := time.Now()
 	for n := 0; ; n++ {
 		st := g.state.Load()
@@ -60,6 +53,7 @@ func (g *Group) Request(ctx context.Context, key string, data []byte) (*fabric.M
 			owner = g.outgoingOwner(key)
 		}
 		if owner != "" {
+			header := nats.Header{wire.HeaderGroupKey: {groupKey}, wire.HeaderGroupOwner: {string(owner)}}
 			answer, err := g.node.RequestMsg(ctx, &fabric.Message{To: owner, Header: header, Data: data})
 			if !provesUnhandled(err) {
 				return answer, err
@@ -99,7 +93,7 @@ func (g *Group) outgoingOwner(key string) fabric.PID {
 // safe.
 func provesUnhandled(err error) bool {
 	if remote, ok := errors.AsType[*fabric.RemoteError](err); ok {
-		return remote.Code == codeNotOwner
+		return remote.Code == wire.CodeNotOwner
 	}
 	if errors.Is(err, fabric.ErrUnknownOutcome) { // the receiver of a large request is gone, perhaps after its last part
 		return false
@@ -111,6 +105,10 @@ func provesUnhandled(err error) bool {
 // Handler returns a function for [fabric.Node.Handle] that serves [Group.Request]. It calls f for the keys
 // that this member owns, and refuses other keys, whose senders then retry with the right member. All other
 // messages go to next, which may be the Handler of another group. If next is nil, they fail.
+//
+// Handler is for programs that pass the whole inbox through one function. A second call of Handle
+// would take some of the group's requests; if it returns nothing for them, their senders get an
+// error. [Config.OnRequest] avoids that. If it is set, f gets no requests.
 //
 // f runs for a partition only after OnAssign has returned for it, and OnRevoke is called only after the
 // last f for its partitions has returned. So in a strict mode, two members never handle one key at the same
@@ -128,8 +126,11 @@ func (g *Group) Handler(
 	f func(ctx context.Context, key string, m *fabric.Message) ([]byte, error),
 	next func(context.Context, *fabric.Message) ([]byte, error),
 ) func(context.Context, *fabric.Message) ([]byte, error) {
+	if g.route != nil {
+		g.route.ExpectHandler()
+	}
 	return func(ctx context.Context, m *fabric.Message) ([]byte, error) {
-		escaped, ours := strings.CutPrefix(m.Header.Get(headerKey), g.cfg.Group+"/")
+		escaped, ours := strings.CutPrefix(m.Header.Get(wire.HeaderGroupKey), g.cfg.Group+"/")
 		key, err := url.PathUnescape(escaped)
 		switch {
 		case !ours && next != nil:
@@ -137,9 +138,11 @@ func (g *Group) Handler(
 		case !ours || err != nil:
 			return nil, fmt.Errorf("this process only serves keys of the group %s: send the request with Group.Request", g.cfg.Group)
 		case !g.requests.begin(g, key):
-			return nil, &fabric.RemoteError{Code: codeNotOwner, Message: "this member does not have the key's partition at the moment"}
+			return nil, &fabric.RemoteError{Code: wire.CodeNotOwner, Message: "this member does not have the key's partition at the moment"}
 		}
 		defer g.requests.end(key)
+
+		g.route.MarkHandled(m) // a group without a route has no partitions of its own
 		if s := g.strictReconciler(); s != nil {
 			var cancel context.CancelFunc
 			ctx, cancel = s.whileHeld(ctx)
@@ -149,7 +152,29 @@ func (g *Group) Handler(
 	}
 }
 
+// routeRequests makes the node accept the group's requests, and starts the workers of OnRequest. It
+// runs before the member can appear in a view, so that no request gets to another handler.
+func (m *member) routeRequests() {
+	g, onRequest := m.group, m.cfg.OnRequest
+	g.route = inside.RouteGroup[*fabric.Message](g.ctx, m.node, m.cfg.Group, onRequest != nil)
+	if onRequest == nil {
+		return
+	}
+
+	handler := g.Handler(func(ctx context.Context, _ string, request *fabric.Message) ([]byte, error) {
+		return onRequest(ctx, request)
+	}, nil)
+	m.wg.Go(func() { g.route.Handle(m.cfg.RequestWorkers, handler) })
+}
+
+// KeyOf returns the key that [Group.Request] sent m to, or "" for any other message.
+func KeyOf(m *fabric.Message) string {
+	_, escaped, _ := strings.Cut(RequestKey(m), "/")
+	key, _ := url.PathUnescape(escaped) // "" if it is malformed
+	return key
+}
+
 // RequestKey returns a string that is equal for two messages if [Group.Request] sent both to the same key of the same
 // group, and "" for all other messages. Pass it to [fabric.Node.HandleByKey] to handle each key's requests one at a
 // time, and different keys in parallel.
-func RequestKey(m *fabric.Message) string { return m.Header.Get(headerKey) }
+func RequestKey(m *fabric.Message) string { return m.Header.Get(wire.HeaderGroupKey) }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 // serveRequests makes m answer requests with f, and other messages with "other".
@@ -87,7 +88,7 @@ func TestUnhandled(t *testing.T) {
 	for err, want := range map[error]bool{
 		nil: false, context.DeadlineExceeded: false, fabric.ErrClosed: false, &fabric.RemoteError{Code: "Other"}: false,
 		errors.Join(fabric.ErrUnknownOutcome, fabric.ErrNoPeer): false,
-		fabric.ErrNoPeer: true, fabric.ErrInboxFull: true, &fabric.RemoteError{Code: codeNotOwner}: true,
+		fabric.ErrNoPeer: true, fabric.ErrInboxFull: true, &fabric.RemoteError{Code: wire.CodeNotOwner}: true,
 	} {
 		if got := provesUnhandled(err); got != want {
 			t.Errorf("unhandled(%v) = %v, want %v", err, got, want)

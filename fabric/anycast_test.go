@@ -23,7 +23,7 @@ func serve(t testing.TB, n *Node, name string, workers int, f handler) (stop fun
 	ctx, cancel := context.WithCancel(deadline(t))
 	done := natstest.Go(func() error { return n.Serve(ctx, name, workers, f) })
 	natstest.Eventually(t, "Serve to subscribe", func() bool {
-		return slices.ContainsFunc(n.transport.services.all(), func(s *service) bool { return s.name == name })
+		return slices.ContainsFunc(n.transport.services.all(), func(s *handlerQueue) bool { return s.name == name && len(s.subscriptions()) > 0 })
 	})
 	natstest.Flush(t, n.transport.nc)
 	stop = sync.OnceValue(func() error { cancel(); return <-done })
@@ -99,7 +99,7 @@ func TestAnycastErrors(t *testing.T) {
 	s := startServer(t)
 	a, b := pair(t, s)
 	ctx := deadline(t)
-	for _, name := range []string{"", "a.b", "*"} {
+	for _, name := range []string{"", "a..b", "*"} {
 		if _, err := a.Anycast(ctx, name, nil); !isNameError(err) {
 			t.Errorf("Anycast(%q) = %v", name, err)
 		}
@@ -260,7 +260,7 @@ func TestServeExternal(t *testing.T) {
 		{Subject: subject + "a"},
 		{Subject: subject + "a", Reply: "_INBOX.x"},
 		{Subject: subject + "a", Reply: atR + "victim._" + asks},
-		{Subject: subject + "a", Reply: atR + "a.b" + asks},
+		{Subject: subject + "a", Reply: atR + "a..b" + asks},
 		{Subject: subject + "a", Reply: back + "_.b.1"},
 		{Subject: subject + "a", Reply: atR + "a._.h012345.1-0123456789"},
 		{Subject: subject + "ext", Header: nats.Header{"Nats-Subject": {"x"}}},
@@ -320,7 +320,7 @@ func TestServeDrained(t *testing.T) {
 	<-begun
 	natstest.Eventually(t, "three requests", func() bool { return b.Stats().Received >= 3 })
 	drained := natstest.Go(func() error { return b.transport.drain(ctx) })
-	sub := b.transport.services.running[0].sub
+	sub := b.transport.services.all()[0].subscriptions()[0]
 	natstest.Eventually(t, "the drain to begin", func() bool { return !sub.IsValid() || sub.IsDraining() })
 	natstest.Flush(t, b.transport.nc) // the server knows
 	if _, err := a.Anycast(ctx, "mail", nil); !errors.Is(err, ErrNoReceiver) {

@@ -381,7 +381,7 @@ func TestGatherErrors(t *testing.T) {
 		{ctx, Query{Topic: "t"}, func(err error) bool { return errors.Is(err, ErrConfig) }},
 		{ctx, Query{Count: -1}, func(err error) bool { return errors.Is(err, ErrConfig) }},
 		{ctx, Query{Silence: -1}, func(err error) bool { return errors.Is(err, ErrConfig) }},
-		{ctx, Query{Topic: "a.b", Count: 1}, isNameError},
+		{ctx, Query{Topic: "a..b", Count: 1}, isNameError},
 		{ctx, Query{Type: "a.b"}, isNameError},
 		{ctx, Query{Header: nats.Header{"Nats-X": {"1"}}}, isNameError},
 		{canceled, Query{}, func(err error) bool { return errors.Is(err, context.Canceled) }},

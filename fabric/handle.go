@@ -28,30 +28,45 @@ const maxErrorText = 8 << 10
 // For any other message, Handle discards the bytes, logs the error if there is one, and passes it to
 // [Message.Done]. So a sender that waits for the handler learns the outcome. Handle does not recover a
 // panic in f.
+//
+// Concurrent calls of Handle compete: each message goes to one of them. Independent components
+// should use [Node.Serve], [Node.HandleTopic] and balance.Config.OnRequest, which have their own
+// queues.
 func (n *Node) Handle(ctx context.Context, workers int, f func(context.Context, *Message) ([]byte, error)) error {
 	return n.transport.handlers.handle(ctx, n.transport.inbound.inbox, workers, f)
 }
 
 type handler func(context.Context, *Message) ([]byte, error)
 
-// A handlerRunner runs the handlers of Handle and Serve.
+// A handlerRunner runs the handlers of the inbox and of all handlerQueues.
 type handlerRunner struct {
 	*transportEnv
 	draining *drainState
 	notices  *noticeSender
+	inbound  *inbound
 	inbox    *inbox // the node's
 
-	expired atomic.Uint64 // messages that were dropped because of their senders' deadlines
+	inboxCalls  atomic.Int32  // running calls of Handle and HandleByKey
+	inboxShared atomic.Bool   // several of them have run at once
+	expired     atomic.Uint64 // messages that were dropped because of their senders' deadlines
 }
 
 // handle implements Handle for the messages in q.
 func (r *handlerRunner) handle(ctx context.Context, q *inbox, workers int, f handler) error {
-	return r.run(ctx, workers, func(ctx context.Context) error { return r.worker(ctx, q, f) })
+	return r.run(ctx, q, workers, func(ctx context.Context) error { return r.worker(ctx, q, f) })
 }
 
 // run calls worker in that many goroutines, including the caller's, and waits for all of them. Their context also ends
-// when the node closes.
-func (r *handlerRunner) run(ctx context.Context, workers int, worker func(context.Context) error) error {
+// when the node closes. q is the queue that they read.
+func (r *handlerRunner) run(ctx context.Context, q *inbox, workers int, worker func(context.Context) error) error {
+	if q == r.inbox {
+		calls := r.inboxCalls.Add(1)
+		defer r.inboxCalls.Add(-1)
+		if calls > 1 {
+			r.inboxShared.Store(true)
+		}
+	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stop := context.AfterFunc(r.scope.Ctx, func() { cancel(ErrClosed) })
@@ -89,6 +104,11 @@ func (r *handlerRunner) callHandler(ctx context.Context, state *workerState, q *
 		data, err := f(ctx, m)
 		state.busy.Store(false)
 		q.latency.record(began)
+
+		emptySuccess := err == nil && len(data) == 0
+		if emptySuccess && q == r.inbox && r.inboxShared.Load() {
+			err = r.inbound.checkBypass(m)
+		}
 		r.draining.countInterrupted(m, err)
 		if err != nil && ctx.Err() != nil && m.isMail() {
 			m.returnMail() // the handler was interrupted, so this was not a failed attempt

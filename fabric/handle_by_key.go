@@ -23,17 +23,23 @@ const maxKeyBacklog = 16 << 20
 // When ctx ends, messages that wait for their key are still passed to f, with the ended context. [Node.Drain] waits for
 // them. [Node.Leave] does not, so their senders get no reply.
 func (n *Node) HandleByKey(ctx context.Context, workers int, key func(*Message) string, f func(context.Context, *Message) ([]byte, error)) error {
+	return n.transport.handlers.handleByKey(ctx, n.transport.inbound.inbox, workers, key, f)
+}
+
+// handleByKey implements HandleByKey for the messages in q.
+func (r *handlerRunner) handleByKey(ctx context.Context, q *inbox, workers int, key func(*Message) string, f handler) error {
 	k := &keyQueues{
-		workers: &n.transport.handlers, key: key, waiting: map[string][]*Message{},
+		workers: r, inbox: q, key: key, waiting: map[string][]*Message{},
 		takeSem: make(chan struct{}, 1), shrunk: wake.NewSignal(),
 	}
-	return k.workers.run(ctx, workers, func(ctx context.Context) error { return k.work(ctx, f) })
+	return r.run(ctx, q, workers, func(ctx context.Context) error { return k.work(ctx, f) })
 }
 
 // keyQueues is the state of one call of HandleByKey. The worker that starts a key also handles all messages that queue
 // up behind it.
 type keyQueues struct {
 	workers *handlerRunner
+	inbox   *inbox
 	key     func(*Message) string
 
 	takeSem chan struct{} // capacity 1: held while a worker takes and queues a message, which preserves the order
@@ -58,7 +64,7 @@ func (k *keyQueues) work(ctx context.Context, f handler) error {
 			if w.scope.Stopped() {
 				return ErrClosed
 			}
-			w.callHandler(ctx, state, w.inbox, m, f)
+			w.callHandler(ctx, state, k.inbox, m, f)
 		}
 	}
 }
@@ -78,7 +84,7 @@ func (k *keyQueues) takeRunnable(ctx context.Context) (*Message, string, error) 
 			}
 			continue
 		}
-		m, err := k.workers.inbox.take(ctx, k.workers.scope.Done, nil, true)
+		m, err := k.inbox.take(ctx, k.workers.scope.Done, nil, true)
 		if err != nil {
 			return nil, "", err
 		}

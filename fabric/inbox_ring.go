@@ -181,6 +181,21 @@ func (b *batch) removeLast() {
 	*b.at(b.n) = Message{}
 }
 
+// removeFunc removes the messages for which remove returns true. The others keep their order.
+// remove must not keep the pointer.
+func (b *batch) removeFunc(remove func(*Message) bool) {
+	kept := 0
+	for i := range b.n {
+		if m := b.at(i); !remove(m) {
+			*b.at(kept) = *m
+			kept++
+		}
+	}
+	for b.n > kept {
+		b.removeLast()
+	}
+}
+
 // takeAll removes and returns all messages.
 func (b *batch) takeAll() []Message {
 	all := make([]Message, b.n)

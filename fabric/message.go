@@ -88,6 +88,8 @@ type replyState struct {
 	msgSource
 	replier *replier
 	kind    wire.Kind
+	// reachedGroup is set when the Handler of a balance group gets the message.
+	reachedGroup atomic.Bool
 	// The reply's subject is built from id, secret and the nonce.
 	id     uint64
 	secret string

@@ -1,8 +1,11 @@
 package fabric
 
 import (
+	"context"
 	"encoding/json"
 	"strconv"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -119,31 +122,65 @@ func (n *Node) endpoints() []*micro.EndpointStats {
 		all = append(all, inbox)
 	}
 	byName := make(map[string]*micro.EndpointStats)
-	for _, s := range tp.services.all() {
-		e := byName[s.name]
+	for _, q := range tp.services.all() {
+		if q.kind != serviceQueue {
+			continue
+		}
+		e := byName[q.name]
 		if e == nil {
 			e = &micro.EndpointStats{
-				Name: s.name, Subject: tp.subj.External(tp.subj.Service(s.name)), QueueGroup: tp.subj.QueueGroup(),
+				Name:    strings.ReplaceAll(q.name, ".", "_"), // the micro protocol allows no dots
+				Subject: tp.subj.External(tp.subj.Service(q.name)), QueueGroup: tp.subj.QueueGroup(),
 			}
-			byName[s.name] = e
+			byName[q.name] = e
 			all = append(all, e)
 		}
-		s.addTo(e)
+		q.calls.addTo(e)
 	}
 	return all
 }
 
-// addTo adds the statistics of s to e.
-func (s *service) addTo(e *micro.EndpointStats) {
+// callStats counts the calls of a service's handler.
+type callStats struct {
+	mu               sync.Mutex // guards the fields below
+	requests, errors int
+	lastError        string
+	busy             time.Duration
+}
+
+// measure wraps f so that its calls, errors and duration are recorded.
+func (s *callStats) measure(f handler) handler {
+	return func(ctx context.Context, m *Message) ([]byte, error) {
+		began := time.Now()
+		data, err := f(ctx, m)
+		took := time.Since(began)
+		text := ""
+		if err != nil {
+			text = err.Error() // this is the program's code, so call it without the lock
+		}
+
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.requests++
+		s.busy += took
+		if err != nil {
+			s.errors++
+			s.lastError = text
+		}
+		return data, err
+	}
+}
+
+func (s *callStats) addTo(e *micro.EndpointStats) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e.NumRequests += s.stats.requests
-	e.NumErrors += s.stats.errors
-	e.ProcessingTime += s.stats.busy
+	e.NumRequests += s.requests
+	e.NumErrors += s.errors
+	e.ProcessingTime += s.busy
 	if e.NumRequests > 0 {
 		e.AverageProcessingTime = e.ProcessingTime / time.Duration(e.NumRequests)
 	}
-	if s.stats.lastError != "" {
-		e.LastError = s.stats.lastError
+	if s.lastError != "" {
+		e.LastError = s.lastError
 	}
 }

@@ -30,6 +30,7 @@ func (n *Node) start() {
 	}
 	if !n.transport.inbound.off {
 		n.wg.Go(n.watchStreamWriters)
+		n.wg.Go(n.watchUnreadInbox)
 	}
 	n.cfg.Logger.Info("joined", "pid", n.cfg.PID, "cluster", n.cfg.Cluster, "env", n.cfg.Env, "rev", n.Incarnation())
 }

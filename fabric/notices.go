@@ -148,6 +148,8 @@ func rejectionError(code string) error {
 		return ErrTooLarge
 	case wire.CodeUnknown:
 		return ErrNotUnderstood
+	case wire.CodeNotOwner:
+		return errNotInGroup
 	}
 	return ErrInboxFull
 }

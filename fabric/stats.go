@@ -13,20 +13,20 @@ type Stats struct {
 	// own inbox, but not replies. A message to a topic, a query and a Fast broadcast count once; other
 	// broadcasts count once per receiver.
 	Sent uint64
-	// Received counts the messages that were put into the inbox or into the queue of a service. Some of
-	// them may have been rejected or dropped later.
+	// Received counts the messages that were put into the inbox or into the queue of a service,
+	// topic or group. Some of them may have been rejected or dropped later.
 	Received uint64
 	// Undeliverable counts the sends that were found to have no receiver. It does not count
 	// requests, because their callers got the error.
 	Undeliverable uint64
-	// Rejected counts the incoming messages that the node rejected: because the inbox or a service's queue
-	// was full, because they were larger than the inbox, or because the service or node was about to stop.
+	// Rejected counts the incoming messages that the node rejected: because the inbox or another queue
+	// was full, because they were larger than the inbox, or because the handler or node was about to stop.
 	// Their senders are told. It also counts the replies to Gather that were rejected because too many were
 	// waiting to be read. Gather reports those, unless they came from outside the view.
 	Rejected uint64
 	// Dropped counts the incoming messages that were dropped, either by the inbox's policy, or by nats.go
 	// because the node was too slow. The latter happens only on a busy machine, with a [Config].Conn or a
-	// websocket.
+	// websocket. It also counts those that were still queued when a call of HandleTopic ended.
 	Dropped uint64
 	// Expired counts the requests, and the messages with Ack [Handled], that were dropped because their
 	// senders would have timed out before the handler was done.
@@ -40,7 +40,8 @@ type Stats struct {
 	// Stray counts the [Reliable] messages and parts that were dropped because this node does not know
 	// their sequence. They were usually meant for a previous holder of the PID. The sender detects this.
 	Stray uint64
-	// Waiting is the current number of messages in the inbox and in the queues of services.
+	// Waiting is the current number of messages in the inbox and in the queues of services, topics
+	// and groups.
 	Waiting int
 	// Assembling is the memory, in bytes, that is currently reserved for messages in parts, both those
 	// still arriving and those waiting to be received.
@@ -90,14 +91,20 @@ func (tp *transport) stats() Stats {
 func (tp *transport) vitals() wire.Vitals {
 	s := tp.stats()
 	box := tp.inbound.inbox
+	fullest := box.usedBytes() // every queue has the limits of the inbox
+	for _, q := range tp.services.inboxes() {
+		fullest = max(fullest, q.usedBytes())
+	}
+
 	left := time.Duration(0)
 	if tp.cfg.leaseLeft != nil {
 		left = tp.cfg.leaseLeft()
 	}
 	v := wire.Vitals{
-		Waiting: uint64(s.Waiting), Limit: uint64(box.maxMsgs), Bytes: uint64(max(box.usedBytes(), 0)), LimitBytes: uint64(box.maxBytes),
+		Waiting: uint64(s.Waiting), Limit: uint64(box.maxMsgs), Bytes: uint64(max(fullest, 0)), LimitBytes: uint64(box.maxBytes),
 		Sent: s.Sent, Received: s.Received, Rejected: s.Rejected, Dropped: s.Dropped, Expired: s.Expired, Undeliverable: s.Undeliverable,
 		Links: uint64(len(tp.out.Links())), Lease: uint64(tp.cfg.lease.Milliseconds()), Left: uint64(left.Milliseconds()), Version: moduleVersion(),
+		Unread: tp.inbound.unread.Load(),
 	}
 	if tp.cfg.leaseTrouble != nil {
 		v.Trouble = uint8(tp.cfg.leaseTrouble())

@@ -182,6 +182,7 @@ func decodeTraffic(s wire.Subjects, m *nats.Msg) []Traffic {
 // the message is invalid. A plain client's message is valid without a tag.
 func (tr *Traffic) parseSubjects(s wire.Subjects, rest, reply string) (t wire.Tag, invalid string) {
 	at, from := wire.Nobody, ""
+	legalName := true
 	first, second, two := strings.Cut(rest, ".")
 	switch class := tr.Class + "."; {
 	case class == wire.ClassCast && !two:
@@ -190,8 +191,13 @@ func (tr *Traffic) parseSubjects(s wire.Subjects, rest, reply string) (t wire.Ta
 		at, from = names.ShowPID(first), second
 		tr.To = PID(at)
 	case class == wire.ClassTopic && two:
-		tr.To, tr.Name, from = Everyone, first, second
-	case (class == wire.ClassQueue || class == wire.ClassSignal) && two:
+		tr.To, from = Everyone, second
+		tr.Name, legalName = names.ReadName(first)
+	case class == wire.ClassQueue && two:
+		from = second
+		tr.Name, legalName = wire.ReadService(first)
+		tr.Name = wire.TrimAlias(tr.Name)
+	case class == wire.ClassSignal && two:
 		tr.Name, from = names.ShowPID(first), second
 	case class == wire.ClassReply && two:
 		var end string
@@ -212,7 +218,7 @@ func (tr *Traffic) parseSubjects(s wire.Subjects, rest, reply string) (t wire.Ta
 	if _, known := names.ReadPID(from); !known {
 		return wire.Tag{}, "its subject names no sender"
 	}
-	if class := tr.Class + "."; (class == wire.ClassTopic || class == wire.ClassQueue) && names.Check("name", first) != nil {
+	if !legalName {
 		return wire.Tag{}, "its subject names no topic or service"
 	}
 	if class := tr.Class + "."; tr.From == External && (class == wire.ClassPeer || class == wire.ClassQueue) {

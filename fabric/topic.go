@@ -1,6 +1,7 @@
 package fabric
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -22,14 +23,40 @@ type Topic struct {
 // Name returns the topic's name.
 func (t *Topic) Name() string { return t.name }
 
-// JoinTopic subscribes the node to a topic. Messages that others publish to it arrive with [Message].Topic
-// set. The caller must call [Topic.Leave] when done. A topic name consists of letters, digits, '_' and '-'.
-// Topics need not be created, and keep no history: the node gets only the messages that are published after
-// it has joined.
+// HandleTopic subscribes to a topic, and calls f with each message that another node publishes to
+// it, in at most workers goroutines. With one worker, the messages of each publisher are handled in
+// order. The result of f is used as in [Node.Handle]. See [Node.JoinTopic] for the names of topics,
+// and for the messages that a subscriber misses.
 //
-// The messages go to the node's inbox, under the same limits as all others. A topic has no queue of its
-// own, so that all messages of one sender arrive in the order in which they were sent, whether directly, to
-// everyone or to a topic.
+// Each call has its own queue, with the limits and the policy of Config.Inbox, and gets its own copy
+// of every message. So components that share a node neither take nor delay each other's messages.
+// The inbox gets a copy only if the node has also called JoinTopic. If several copies of a request
+// from [Node.Gather] are answered, the first reply counts.
+//
+// HandleTopic waits for the connection, stops and returns as [Node.Serve] does. When ctx ends, it
+// drops the messages that are still queued. To handle them first, call [Node.Drain] while it runs.
+func (n *Node) HandleTopic(ctx context.Context, name string, workers int, f func(context.Context, *Message) ([]byte, error)) error {
+	tp := n.transport
+	if err := cmp.Or(names.Check(names.Topic, name), tp.checkCanSubscribe(ctx)); err != nil {
+		return fmt.Errorf("handle topic %s: %w", name, err)
+	}
+
+	q := tp.openQueue(ctx, topicQueue, name)
+	defer q.close()
+	if _, err := q.subscribe(tp.subj.TopicAll(name), q.deliver); err != nil {
+		return fmt.Errorf("handle topic %s: %w", name, err)
+	}
+	return tp.handlers.handle(ctx, q.inbox, workers, f)
+}
+
+// JoinTopic subscribes the node to a topic. Messages that others publish to it arrive with [Message].Topic
+// set. The caller must call [Topic.Leave] when done. A topic name consists of letters, digits, '_',
+// '-' and '.', as in "orders.created"; there are no wildcards. Topics need not be created, and keep
+// no history: the node gets only the messages that are published after it has joined.
+//
+// The messages go to the node's inbox, under the same limits as all others, so that all messages of
+// one sender arrive in the order in which they were sent, whether directly, to everyone or to a
+// topic. To give a topic its own handler and queue instead, use [Node.HandleTopic].
 //
 // When JoinTopic returns, the node's server has the subscription; the other servers of a NATS cluster get
 // it a few milliseconds later. A node may join a topic several times. Each message then still arrives once,
@@ -43,7 +70,7 @@ func (t *Topic) Name() string { return t.name }
 // returns the error of ctx, or times out after [DefaultRequestTimeout] if ctx has no deadline.
 func (n *Node) JoinTopic(ctx context.Context, name string) (*Topic, error) {
 	tp := n.transport
-	err := names.Check("topic", name)
+	err := names.Check(names.Topic, name)
 	if err == nil {
 		err = tp.checkCanSubscribe(ctx)
 	}
@@ -73,7 +100,7 @@ func (n *Node) JoinTopic(ctx context.Context, name string) (*Topic, error) {
 // request to all nodes that have joined a topic.
 func (n *Node) Publish(ctx context.Context, topic string, data []byte) error {
 	if topic == "" {
-		return fmt.Errorf("publish: %w", names.Check("topic", topic))
+		return fmt.Errorf("publish: %w", names.Check(names.Topic, topic))
 	}
 	return n.transport.outbound.sendMsg(ctx, &Message{Topic: topic, Data: data})
 }

@@ -139,7 +139,7 @@ func TestTopicErrors(t *testing.T) {
 	s := startServer(t)
 	a, _ := pair(t, s)
 	ctx := deadline(t)
-	for _, name := range []string{"", "a.b", "*", ">", "a b", "-a"} {
+	for _, name := range []string{"", "a..b", "*", ">", "a b", "-a"} {
 		if _, err := a.JoinTopic(ctx, name); !isNameError(err) {
 			t.Errorf("JoinTopic(%q) = %v", name, err)
 		}
@@ -208,7 +208,7 @@ func TestTopicDisconnected(t *testing.T) {
 	if err := a.Publish(ctx, "news", nil); !errors.Is(err, ErrDisconnected) {
 		t.Errorf("Publish = %v", err)
 	}
-	if err := a.Serve(ctx, "mail", 1, echo); !errors.Is(err, ErrDisconnected) {
+	if err := a.Serve(natstest.Within(t, 100*time.Millisecond), "mail", 1, echo); !errors.Is(err, ErrDisconnected) {
 		t.Errorf("Serve = %v", err)
 	}
 	if _, err := a.Anycast(ctx, "mail", nil); !errors.Is(err, ErrDisconnected) {

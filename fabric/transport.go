@@ -51,7 +51,9 @@ type transportConfig struct {
 // components that it uses and then, after an empty line, its own state.
 //
 //	nats.go --u, b, g--> dispatch ---> inbox --> Receive, Messages, Handle
+//	                         |-------> handlerQueue --> OnRequest of a balance group
 //	                         `-------> noticeSender (acks and nacks)
+//	nats.go --q, g-----> handlerQueue --> Serve, HandleTopic
 //	nats.go --r--------> onReply ----> outcomeRouter --> Request, Gather
 //	nats.go --_--------> onReturn ---> bounceReporter --> Flush, OnUndeliverable
 //	nats.go --s--------> onStream ---> intake --> InStream
@@ -71,8 +73,8 @@ type transportConfig struct {
 // internal/mail, internal/call and internal/conn. A goroutine that holds a lock may acquire only locks that
 // are further to the right in the same row.
 //
-//	services.mu -> inbox.mu
-//	topics.mu -> Scope.mu of conn
+//	queueSet.mu, handlerQueue.mu -> inbox.mu
+//	topics.mu, handlerQueue.subsMu -> Scope.mu of conn
 //	publish: Link.mu -> Publisher.mu -> borrowedBuf.mu; Publisher.mu -> flushTracker.mu
 //	publish: Link.mu, Publisher.mu -> bounceReporter.mu, queries.mu, call.Table.mu
 //	publish: Link.mu, linkTable.mu -> peerStreams.mu
@@ -104,7 +106,7 @@ type transport struct {
 	handlers handlerRunner
 	signals  signals
 	topics   topics
-	services services
+	services queueSet
 
 	heapReceives atomic.Int32 // if not 0, the inbox allocates the messages for Receive: see Node.receive
 }
@@ -164,7 +166,7 @@ func assembleTransport(env *transportEnv) *transport {
 		own: msgSource{nonce: env.nonce}, markerPrefix: env.subj.Mark(env.nonce), off: cfg.passive || cfg.inbox.Off, sentinel: new(nats.Msg), sentinelSeen: make(chan struct{}),
 	}
 	tp.outbound = outbound{transportEnv: env, out: tp.out, links: &tp.links, mail: tp.mail, inbound: &tp.inbound, calls: calls, queries: &tp.outcomes.queries, draining: &tp.draining}
-	tp.handlers = handlerRunner{transportEnv: env, draining: &tp.draining, notices: &tp.notices, inbox: box}
+	tp.handlers = handlerRunner{transportEnv: env, draining: &tp.draining, notices: &tp.notices, inbound: &tp.inbound, inbox: box}
 	tp.signals = signals{transportEnv: env, out: tp.out, inbound: &tp.inbound}
 	tp.topics = topics{inbound: &tp.inbound, subs: make(map[string]*topicSub)}
 	return tp

@@ -3,9 +3,9 @@
 // so that no other package has to handle dots, wildcards or control bytes. NATS does not check for us:
 // nats.go publishes to "a.*" without an error.
 //
-// A PID may contain dots, and the name of a cluster or an environment may contain underscores. These
-// characters are separators in subjects and stream names, so [WritePID] and [WriteSpace] escape them. No
-// other package does that.
+// PIDs, topics and services may contain dots, and the name of a cluster or an environment may
+// contain underscores. These characters are separators in subjects and stream names, so [WritePID],
+// [WriteName] and [WriteSpace] escape them. No other package does that.
 package names
 
 import (
@@ -35,13 +35,24 @@ func (e *Error) Error() string {
 
 // The punctuation that is allowed in a name after its first byte, as error messages list it.
 const (
-	namePunctuation = "'_' and '-'"
-	pidPunctuation  = "'_', '-' and '.'"
+	namePunctuation   = "'_' and '-'"
+	dottedPunctuation = "'_', '-' and '.'"
 )
 
 // Check reports whether name may be used for field: a letter or digit, then up
-// to 63 letters, digits, '_' or '-'.
-func Check(field, name string) error { return check(field, name, namePunctuation) }
+// to 63 letters, digits, '_' or '-'. The name of a [Topic] or a [Service] may also have dots.
+func Check(field, name string) error {
+	if field == Topic || field == Service {
+		return checkDotted(field, name)
+	}
+	return check(field, name, namePunctuation)
+}
+
+// The fields of [Check] whose names may have dots. Such names are in subjects, but in no stored key.
+const (
+	Topic   = "topic"
+	Service = "service"
+)
 
 // CheckSpace is [Check] for cluster and environment names. These become parts of the names of streams,
 // where each '_' takes two bytes.
@@ -81,14 +92,18 @@ func check(field, name, signs string) error {
 
 // CheckPID is [Check] for PIDs, which may have dots as host names have. [External] is reserved.
 func CheckPID(name string) error {
-	if err := check("pid", name, pidPunctuation); err != nil {
-		return err
-	}
 	if name == External {
 		return &Error{"pid", name, "it is reserved for senders outside the fabric"}
 	}
+	return checkDotted("pid", name)
+}
+
+func checkDotted(field, name string) error {
+	if err := check(field, name, dottedPunctuation); err != nil {
+		return err
+	}
 	if strings.Contains(name, "..") || strings.HasSuffix(name, ".") {
-		return &Error{"pid", name, "a dot must stand between two other characters"}
+		return &Error{field, name, "a dot must stand between two other characters"}
 	}
 	return nil
 }
@@ -104,6 +119,15 @@ func WritePID(pid string) string {
 		return pid
 	}
 	return strings.ReplaceAll(pid, ".", "=")
+}
+
+// WriteName returns the name of a topic or service as one subject token, escaped as a PID is.
+func WriteName(name string) string { return WritePID(name) }
+
+// ReadName undoes [WriteName]. It is not ok if the result is no legal name of a topic or service.
+func ReadName(token string) (name string, ok bool) {
+	name = ShowPID(token)
+	return name, !Dotted(token) && checkDotted("name", name) == nil
 }
 
 // ReadPID returns the PID that was written as s, or [External]. It is not ok if s is neither.

@@ -20,21 +20,26 @@ func (s Subjects) ParseCast(subject string) (from string, ok bool) {
 
 // ParseTopic returns the topic of subject, which TopicAll matched, and who published to it.
 func (s Subjects) ParseTopic(subject string) (topic, from string, ok bool) {
-	return parseNameAndSender(strings.CutPrefix(subject, s.topicPrefix))
+	return parseNameAndSender(subject, s.topicPrefix, names.ReadName)
 }
 
 // ParseService returns the service of subject, which ServiceAll matched, and who published to it.
+// The service may be a [ServiceAlias].
 func (s Subjects) ParseService(subject string) (service, from string, ok bool) {
-	return parseNameAndSender(strings.CutPrefix(subject, s.servicePrefix))
+	return parseNameAndSender(subject, s.servicePrefix, ReadService)
 }
 
-// parseNameAndSender parses "<name>.<from>".
-func parseNameAndSender(rest string, ok bool) (name, from string, _ bool) {
+// parseNameAndSender parses "<prefix><name>.<from>".
+func parseNameAndSender(subject, prefix string, readName func(string) (string, bool)) (name, from string, _ bool) {
+	rest, ok := strings.CutPrefix(subject, prefix)
 	if !ok {
 		return "", "", false
 	}
-	name, rest, ok = strings.Cut(rest, ".")
-	if from, ok = tokenPID(rest, ok); !ok || names.Check("name", name) != nil {
+
+	token, rest, ok := strings.Cut(rest, ".")
+	from, ok = tokenPID(rest, ok)
+	name, legal := readName(token)
+	if !ok || !legal {
 		return "", "", false
 	}
 	return name, from, true

@@ -11,9 +11,14 @@ type Vitals struct {
 	Lease, Left                                               uint64
 	Version                                                   string
 	// Trouble is a kv.Trouble that says why the node's lease renewals fail. It is encoded after the
-	// version, unless it is 0.
+	// version, unless it is 0 and no flags follow.
 	Trouble uint8
+	// Unread says that Reliable messages wait in an inbox that nothing reads.
+	Unread bool
 }
+
+// vitalsUnread is the bit for Vitals.Unread in the byte of flags, which is omitted if it is 0.
+const vitalsUnread = 1
 
 func (v *Vitals) numbers() [13]*uint64 {
 	return [...]*uint64{
@@ -22,13 +27,17 @@ func (v *Vitals) numbers() [13]*uint64 {
 	}
 }
 
-// Append appends v: its numbers as uvarints, then the length of the version, the version and the trouble.
+// Append appends v: its numbers as uvarints, then the length of the version, the version, the
+// trouble and the flags.
 func (v Vitals) Append(b []byte) []byte {
 	for _, n := range v.numbers() {
 		b = binary.AppendUvarint(b, *n)
 	}
 	b = append(binary.AppendUvarint(b, uint64(len(v.Version))), v.Version...)
-	if v.Trouble != 0 {
+	switch {
+	case v.Unread:
+		b = append(b, v.Trouble, vitalsUnread)
+	case v.Trouble != 0:
 		b = append(b, v.Trouble)
 	}
 	return b
@@ -48,8 +57,11 @@ func ParseVitals(data []byte) (v Vitals, ok bool) {
 		return Vitals{}, false
 	}
 	v.Version = string(data[size : size+int(length)])
-	if rest := data[size+int(length):]; len(rest) > 0 {
+
+	rest := data[size+int(length):]
+	if len(rest) > 0 {
 		v.Trouble = rest[0]
 	}
+	v.Unread = len(rest) > 1 && rest[1]&vitalsUnread != 0
 	return v, true
 }

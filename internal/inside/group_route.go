@@ -1,0 +1,32 @@
+package inside
+
+import "context"
+
+// A GroupRoute tells a node where the requests for one of its balance groups go. M is
+// *fabric.Message, which this package cannot name.
+type GroupRoute[M any] interface {
+	// Handle calls f with the requests in the route's own queue, one at a time for each key. It
+	// returns when the route's context has ended and f has returned.
+	Handle(workers int, f func(context.Context, M) ([]byte, error))
+	// ExpectHandler records that the program has a handler for the group's requests in the inbox.
+	ExpectHandler()
+	// MarkHandled records that m has reached that handler.
+	MarkHandled(m M)
+	// Close makes the node refuse the group's requests.
+	Close()
+}
+
+var routeGroup func(ctx context.Context, node any, group string, ownQueue bool) any
+
+// OpenRoutes registers the implementation of [RouteGroup], as [Open] does for the other accessors.
+func OpenRoutes(route func(ctx context.Context, node any, group string, ownQueue bool) any) bool {
+	routeGroup = route
+	return true
+}
+
+// RouteGroup makes node, which must be a *fabric.Node, accept the requests for a group. They go to
+// its inbox or, with ownQueue, to a queue that lasts until ctx ends. In that case the caller must
+// call Handle once. It must close the route before it routes the same group again.
+func RouteGroup[M any](ctx context.Context, node any, group string, ownQueue bool) GroupRoute[M] {
+	return routeGroup(ctx, node, group, ownQueue).(GroupRoute[M])
+}
