@@ -57,8 +57,15 @@ func groupGone(pgid int) bool {
 			break
 		}
 	}
+	return !groupExists(pgid)
+}
+
+func groupExists(pgid int) bool {
 	err := syscall.Kill(-pgid, 0)
-	return errors.Is(err, syscall.ESRCH) || errors.Is(err, syscall.EPERM) && onlyZombies(pgid)
+	if errors.Is(err, syscall.EPERM) {
+		return !onlyZombies(pgid)
+	}
+	return !errors.Is(err, syscall.ESRCH)
 }
 
 // notifyOfUserSignals returns a channel that receives SIGUSR1 and SIGUSR2, until stop is called.

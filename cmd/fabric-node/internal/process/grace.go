@@ -23,6 +23,9 @@ const (
 type Grace struct {
 	Finish time.Duration // after a request to finish, and for leftovers
 	Loss   time.Duration // after the request to stop now
+
+	// SkipIdle stops the leftovers at once if none of them has work to finish.
+	SkipIdle bool
 }
 
 // Margin returns how long before the end of its lease a command must be told to stop.
@@ -46,7 +49,7 @@ func ParseGrace(fs *pflag.FlagSet, defaultLoss, maxLoss time.Duration) (Grace, e
 	grace, given := GivenGrace(fs)
 	switch {
 	case !given:
-		return Grace{Finish: DefaultFinishTimeout, Loss: max(defaultLoss, 0)}, nil
+		return Grace{Finish: DefaultFinishTimeout, Loss: max(defaultLoss, 0), SkipIdle: true}, nil
 	case grace < 0:
 		return Grace{}, exit.Usagef("--grace %v: it cannot be negative", grace)
 	case grace > maxLoss:

@@ -17,12 +17,12 @@ func TestParseGrace(t *testing.T) {
 		want Grace
 		code int
 	}{
-		{"", Grace{20 * s, s}, exit.OK},
-		{"--grace 0s", Grace{0, 0}, exit.OK},
-		{"--grace 1s", Grace{s, s}, exit.OK},
-		{"--grace 2s", Grace{2 * s, 2 * s}, exit.OK},
-		{"--grace 1m", Grace{60 * s, s}, exit.OK},
-		{"--grace 2562047h", Grace{maxFinishTimeout, s}, exit.OK},
+		{"", Grace{Finish: 20 * s, Loss: s, SkipIdle: true}, exit.OK},
+		{"--grace 0s", Grace{Finish: 0, Loss: 0}, exit.OK},
+		{"--grace 1s", Grace{Finish: s, Loss: s}, exit.OK},
+		{"--grace 2s", Grace{Finish: 2 * s, Loss: 2 * s}, exit.OK},
+		{"--grace 1m", Grace{Finish: 60 * s, Loss: s}, exit.OK},
+		{"--grace 2562047h", Grace{Finish: maxFinishTimeout, Loss: s}, exit.OK},
 		{"--grace -1s", Grace{}, exit.Usage},
 	} {
 		fs := pflag.NewFlagSet("lead", pflag.ContinueOnError)

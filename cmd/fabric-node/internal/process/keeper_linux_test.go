@@ -5,6 +5,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -46,11 +47,8 @@ func TestKeeperKillsWhatIsLeft(t *testing.T) {
 	})
 	second.pipe.Close() // as the kernel does when fabric-node is killed
 	natstest.Await(t, "the end of the keeper", second.exited)
-	time.Sleep(short)
 	for what, pid := range pids {
-		if cmdtest.Alive(pid) {
-			t.Errorf("a process survived: %s", what)
-		}
+		natstest.Eventually(t, "the end of a process: "+what, func() bool { return !cmdtest.Alive(pid) })
 	}
 	r.result()
 }
@@ -71,4 +69,39 @@ func BenchmarkKeeper(b *testing.B) {
 		keeper.ensureRunning(slog.Default())
 		stop()
 	}
+}
+
+// A busy machine may delay a write for any time. That says nothing about the keeper.
+func TestKeeperSurvivesADelayedWrite(t *testing.T) {
+	defer EnableKeeper()()
+	keeper.ensureRunning(slog.Default())
+	first := currentKeeper()
+
+	locked := make(chan struct{})
+	go natstest.Must(first.pipe.SyscallConn())(t).Write(func(uintptr) bool {
+		close(locked)
+		time.Sleep(short) // other writes wait meanwhile
+		return true
+	})
+	<-locked
+	keeper.forget(os.Getpid())
+
+	select {
+	case <-first.exited:
+		t.Error("the keeper was killed")
+	case <-time.After(short):
+	}
+}
+
+// A keeper that does not read blocks no command. It is killed when its pipe is full.
+func TestPausedKeeperIsKilled(t *testing.T) {
+	defer EnableKeeper()()
+	keeper.ensureRunning(slog.Default())
+	natstest.Check(t, currentKeeper().Signal(syscall.SIGSTOP))
+	natstest.Eventually(t, "the end of the keeper", func() bool {
+		for range 10000 {
+			keeper.forget(os.Getpid())
+		}
+		return currentKeeper() == nil
+	})
 }

@@ -13,16 +13,12 @@ import (
 	"strconv"
 	"sync"
 	"syscall"
-	"time"
 )
 
 // A process that gets SIGKILL cannot stop its commands, and they would keep running next to their successors. So fabric-node
 // starts a second process, the keeper, before its first command. The keeper is this program under another name. It reads from a
 // pipe which process groups are running: a line with a group's ID adds the group, and one with the negated ID removes it. The
 // kernel closes the pipe when fabric-node ends, however it ends, and the keeper then kills what is left.
-
-// keeperWriteTimeout limits a write to a keeper that has stopped reading.
-const keeperWriteTimeout = 100 * time.Millisecond
 
 // A keeperClient starts the keeper, and tells it the groups.
 type keeperClient struct {
@@ -128,10 +124,25 @@ func (k *keeperClient) send(line int) {
 	if k.current == nil {
 		return
 	}
-	_ = k.current.pipe.SetWriteDeadline(time.Now().Add(keeperWriteTimeout))
-	if _, err := fmt.Fprintln(k.current.pipe, line); err != nil {
+	if err := writeWithoutWaiting(k.current.pipe, fmt.Appendln(nil, line)); err != nil {
 		_ = k.current.Kill()
 	}
+}
+
+// writeWithoutWaiting writes a short line to a pipe from os.Pipe, and fails if that is full. A
+// deadline would not do, because it can pass while this process waits for a processor.
+func writeWithoutWaiting(pipe *os.File, line []byte) error {
+	conn, err := pipe.SyscallConn()
+	if err != nil {
+		return err
+	}
+
+	var writeErr error
+	err = conn.Write(func(fd uintptr) (done bool) {
+		_, writeErr = syscall.Write(int(fd), line)
+		return true
+	})
+	return errors.Join(err, writeErr)
 }
 
 // stop ends and reaps a keeper that has nothing to do. Otherwise process 1 would inherit it, which in a container may never reap it.
@@ -187,13 +198,13 @@ func killAbandoned(groups map[int]bool, mark string) (killed bool, err error) {
 	}
 	for range maxSignalRounds {
 		before := len(signaled)
-		pids := abandonedProcesses(groups, mark) // first, because a stray may be recognizable only by its parent
+		procs := abandonedProcesses(groups, mark) // first, because a stray may be recognizable only by its parent
 		for group := range groups {
 			kill(-group)
 		}
-		for _, pid := range pids {
-			kill(-pid) // the group that it leads, if any
-			kill(pid)
+		for _, p := range procs {
+			kill(-p.pid) // the group that it leads, if any
+			kill(p.pid)
 		}
 		if len(signaled) == before {
 			break

@@ -29,6 +29,7 @@ type Result struct {
 
 	signal            syscall.Signal // the signal that ended the command's own process
 	keyboardInterrupt bool           // signal is a Ctrl-C that was typed while the command had the terminal
+	outputClosed      bool           // the failure has started the shutdown, and is not its effect
 	killErr           error
 }
 
@@ -54,7 +55,7 @@ func (r Result) Err(shutdown context.Context) error {
 		return r.killErr
 	case r.keyboardInterrupt:
 		return exit.SignalError{Signal: r.signal}
-	case r.signal != 0 && shutdown.Err() != nil:
+	case r.signal != 0 && shutdown.Err() != nil && !r.outputClosed:
 		return context.Cause(shutdown)
 	case r.Code == exit.OK:
 		return nil

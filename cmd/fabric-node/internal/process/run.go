@@ -2,7 +2,7 @@
 //
 // [Run] is the only place that signals a command or limits its time. It gets two kinds of request, as any work does:
 //
-//   - Please finish. The command gets SIGTERM, and the lease is kept until it is gone.
+//   - Please finish. The command gets SIGTERM once, and the lease is kept until it is gone.
 //   - Stop now, because the lease is ending. The command is gone before a successor can start.
 //
 // A command is running, finishing, or has exited and left other processes behind, which are called leftovers. The request to
@@ -17,7 +17,6 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"strings"
 	"syscall"
 	"time"
 
@@ -29,12 +28,15 @@ import (
 
 const (
 	// No system call waits for a process group, so it is polled. The interval grows from the minimum after each signal,
-	// because a poll may read the whole process table.
+	// because a poll reads all processes of the command.
 	minPollInterval = 5 * time.Millisecond
 	maxPollInterval = 100 * time.Millisecond
 
 	// FirstReminder is how long a wait may last before the log says what it is for. The interval then doubles.
 	FirstReminder = 5 * time.Second
+
+	// firstLeftoverReminder replaces FirstReminder for leftovers, which the user may not know of.
+	firstLeftoverReminder = time.Second
 
 	// failedLeftoverTimeout is how long the leftovers of a failed command may run. It lets a filter such as tee pass on
 	// the last error message.
@@ -75,6 +77,9 @@ type Spec struct {
 // When ctx ends, the command gets SIGTERM and has Grace.Finish to exit. When fabric.Held(ctx) ends, it has Grace.Loss at most.
 // If it exits with 0 unasked, its leftovers have Grace.Finish. Whatever exceeds its time is killed, and that is logged as an
 // error. Meanwhile, SIGUSR1 and SIGUSR2 are forwarded.
+//
+// If the command fails while nobody reads its output, that is a fault of this host, and every later
+// command would fail too. Run then shuts the wrapper down before it returns.
 func Run(ctx context.Context, a *cli.App, spec Spec) Result {
 	held := fabric.Held(ctx)
 	switch {
@@ -84,6 +89,8 @@ func Run(ctx context.Context, a *cli.App, spec Spec) Result {
 		return stoppedBeforeStart(Stopped, context.Cause(ctx))
 	}
 	log := a.Log.With("command", spec.Argv[0]).With(spec.LogAttrs...)
+
+	a.RefuseSuspension()
 	forwarded, stopForwarding := notifyOfUserSignals()
 	defer stopForwarding()
 	stdin, closeStdin, err := asFile(log, spec.Stdin)
@@ -91,11 +98,12 @@ func Run(ctx context.Context, a *cli.App, spec Spec) Result {
 		return notStarted(commandError(spec.Argv[0], err))
 	}
 	defer closeStdin()
+
 	c, err := startChild(log, spec.Argv, spec.Env, stdin, cmp.Or(spec.Stdout, a.RawOut), a.RawErr)
 	if err != nil {
 		return notStarted(err)
 	}
-	defer keeper.forget(c.pid)
+	defer c.forget()
 	defer a.OnAbort(func() {
 		c.kill()
 		keeper.forget(c.pid)
@@ -107,9 +115,17 @@ func Run(ctx context.Context, a *cli.App, spec Spec) Result {
 	if spec.Shutdown == nil {
 		spec.Shutdown = context.WithoutCancel(ctx)
 	}
+
 	r := &runner{Spec: spec, app: a, log: log, child: c}
 	r.wait(ctx, held, forwarded)
-	r.result.Code, r.result.signal, r.result.keyboardInterrupt, r.result.killErr = c.code, c.signal, c.keyboardInterrupt, c.killError()
+
+	r.result.Code = c.code
+	r.result.signal = c.signal
+	r.result.keyboardInterrupt = c.keyboardInterrupt
+	r.result.killErr = c.killError()
+	if r.result.Failure(spec.Shutdown) != nil {
+		r.result.outputClosed = a.ShutDownIfOutputClosed()
+	}
 	return r.result
 }
 
@@ -119,7 +135,7 @@ type phase int
 const (
 	running   phase = iota
 	finishing       // it has received SIGTERM
-	leftovers       // it has exited unasked, and the processes that it has left behind may finish
+	leftovers       // it has exited, and has left processes behind that have received no signal
 	killed          // it has received SIGKILL
 )
 
@@ -133,6 +149,7 @@ type runner struct {
 
 	phase        phase
 	released     bool      // OnLoss has let the command continue
+	forced       bool      // stopNow has been called
 	terminatedAt time.Time // when SIGTERM was last sent
 	pollInterval time.Duration
 
@@ -180,6 +197,7 @@ func (r *runner) wait(ctx, held context.Context, forwarded <-chan os.Signal) {
 		case sig := <-r.Notify:
 			r.child.notify(sig)
 		case <-poll:
+			r.checkLeftovers()
 		}
 	}
 	if held.Err() != nil && r.OnLoss.Stops() { // the lease may have ended first, if this process was paused
@@ -193,13 +211,43 @@ func (r *runner) handleExit() {
 	if r.phase != running {
 		return
 	}
-	r.phase = leftovers
-	limit := r.Grace.Finish
-	if r.child.code != exit.OK {
-		limit = min(limit, failedLeftoverTimeout)
+	if r.child.keyboardInterrupt {
+		r.markStopping()
 	}
+
+	if r.child.code == exit.OK {
+		r.awaitLeftovers(r.Grace.Finish)
+	} else {
+		r.awaitLeftovers(min(r.Grace.Finish, failedLeftoverTimeout))
+	}
+}
+
+// awaitLeftovers gives the remaining processes time before their SIGTERM.
+func (r *runner) awaitLeftovers(limit time.Duration) {
+	r.phase = leftovers
 	r.termDue = time.After(limit)
-	r.startReminders()
+	r.reminderDue = time.After(firstLeftoverReminder)
+	r.reminderInterval = FirstReminder
+}
+
+// checkLeftovers decides whether to keep waiting, after the command's own process has exited.
+func (r *runner) checkLeftovers() {
+	switch {
+	case r.forced, r.phase == killed:
+	case r.Grace.SkipIdle && r.child.onlyIdleLeft():
+		r.log.Debug("stopping the idle processes that the command has left running")
+		r.stopNow(r.leftoverKillReason())
+	case r.phase == finishing && r.child.signaledGroupsGone():
+		// The rest has started after SIGTERM. Without a limit, a daemon would block a shutdown.
+		r.awaitLeftovers(r.Grace.Finish)
+	}
+}
+
+// markStopping makes the unmarked orphans part of the command, unless that has exited unasked.
+func (r *runner) markStopping() {
+	if r.phase == running {
+		commands.markStopping(r.child.pid)
+	}
 }
 
 // handleShutdown asks the command to finish, without a time limit.
@@ -209,6 +257,9 @@ func (r *runner) handleShutdown() {
 		r.app.Note("waiting for the processes that the command has left running; a second signal kills them")
 	case r.phase != running:
 	case r.DelayTerm:
+		if _, signaled := errors.AsType[exit.SignalError](context.Cause(r.Shutdown)); signaled {
+			r.markStopping() // otherwise the program is ending by itself
+		}
 		r.termDue = time.After(r.Grace.Finish)
 	default:
 		r.app.Note("stopping the command")
@@ -229,7 +280,7 @@ func (r *runner) handleFinish(cause error) {
 	case action.kind == LossKill:
 		r.recordStop(Stopped, cause)
 		r.kill(fmt.Sprint("--on-loss is kill: ", cause))
-	case r.phase != leftovers:
+	case r.phase != leftovers && !r.forced:
 		r.recordStop(Stopped, cause)
 		r.killWithin(r.Grace.Finish, fmt.Sprintf("it has not finished within %v of the request (%v); to give it more time, raise --grace", r.Grace.Finish, cause))
 		if r.phase == running {
@@ -249,12 +300,11 @@ func (r *runner) handleLoss(cause error) {
 		r.kill(fmt.Sprint("the lease is ending: ", cause))
 		return
 	}
-	r.killWithin(r.Grace.Loss, fmt.Sprintf("it has not stopped within %v, and the lease is ending: %v", r.Grace.Loss, cause))
+
 	if r.phase == leftovers {
-		r.terminateLeftovers(fmt.Sprint("the lease is ending: ", cause))
-	} else if r.phase != killed && time.Since(r.terminatedAt) > minTerminateGap {
-		r.terminate()
+		r.reportLeftovers(fmt.Sprint("the lease is ending: ", cause))
 	}
+	r.stopNow(fmt.Sprintf("it has not stopped within %v, and the lease is ending: %v", r.Grace.Loss, cause))
 }
 
 // handleTimeout sends SIGTERM to processes that have had their time without it.
@@ -265,11 +315,15 @@ func (r *runner) handleTimeout() {
 		return
 	}
 	why := fmt.Sprintf("they have not finished within %v; wait for them in the command, or raise --grace", r.Grace.Finish)
-	if r.child.code != exit.OK {
+	if r.child.code != exit.OK && r.terminatedAt.IsZero() {
 		why = "the command has failed"
 	}
-	r.killWithin(r.Grace.Loss, fmt.Sprintf("its child processes have not stopped within %v of SIGTERM", r.Grace.Loss))
-	r.terminateLeftovers(why)
+	r.reportLeftovers(why)
+	r.stopNow(r.leftoverKillReason())
+}
+
+func (r *runner) leftoverKillReason() string {
+	return fmt.Sprintf("its child processes have not stopped within %v of SIGTERM", r.Grace.Loss)
 }
 
 // recordStop records why the command does not run to its end. The first cause counts.
@@ -290,17 +344,36 @@ func (r *runner) release(cause error) {
 	r.Release()
 }
 
+// terminate asks the processes that exist now to finish.
 func (r *runner) terminate() {
-	r.phase, r.terminatedAt, r.termDue, r.pollInterval = finishing, time.Now(), nil, 0
+	r.markStopping()
+	r.phase = finishing
+	r.terminatedAt = time.Now()
+	r.termDue = nil
+	r.pollInterval = 0
+
 	r.child.terminate()
 	r.startReminders()
 }
 
-func (r *runner) terminateLeftovers(why string) {
-	names := strings.Join(r.child.processNames(), ", ")
+// stopNow sends SIGTERM, also to process groups that appear later, and SIGKILL after Grace.Loss.
+func (r *runner) stopNow(killReason string) {
+	if r.phase == killed {
+		return
+	}
+	r.forced = true
+	r.killWithin(r.Grace.Loss, killReason)
+
+	if r.phase != finishing || time.Since(r.terminatedAt) > minTerminateGap {
+		r.terminate()
+	}
+	r.child.pursue()
+}
+
+// reportLeftovers records that leftovers are about to be cut off.
+func (r *runner) reportLeftovers(why string) {
 	r.result.LeftoversStopped = true
-	r.terminate()
-	r.log.Error("stopping the processes that the command has left running", "processes", names, "why", why)
+	r.log.Error("stopping the processes that the command has left running", "processes", namesOf(r.child.processes()), "why", why)
 }
 
 // killWithin schedules SIGKILL, unless that is scheduled for an earlier time. Call it before SIGTERM is sent, so that the search
@@ -315,6 +388,7 @@ func (r *runner) kill(why string) {
 	if r.phase == killed {
 		return
 	}
+	r.markStopping()
 	r.child.kill()
 	r.result.LeftoversStopped = r.result.LeftoversStopped || r.phase == leftovers
 	r.phase, r.termDue, r.killDue, r.pollInterval = killed, nil, nil, 0
@@ -333,11 +407,14 @@ func (r *runner) startReminders() {
 func (r *runner) remind() {
 	r.reminderInterval *= 2
 	r.reminderDue = time.After(r.reminderInterval)
+
+	procs := r.child.processes()
+	log := r.log.With("processes", namesOf(procs), "groups", r.child.groupsOf(procs))
 	if r.phase == leftovers {
-		r.log.Warn("waiting for the processes that the command has left running, see: pgrep -a -g GROUP", "groups", r.child.liveGroups(), "limit", r.Grace.Finish)
+		log.Warn("waiting for the processes that the command has left running, see: pgrep -a -g GROUP", "limit", r.Grace.Finish)
 		return
 	}
-	r.log.Warn("waiting for the command to end, see: pgrep -a -g GROUP", "groups", r.child.liveGroups())
+	log.Warn("waiting for the command to end, see: pgrep -a -g GROUP")
 	if r.phase == killed {
 		r.child.kill()
 	}

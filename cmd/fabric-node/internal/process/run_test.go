@@ -19,6 +19,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cmdtest"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/work"
 )
 
@@ -66,7 +67,24 @@ func start(t *testing.T, spec Spec, script string) *testRun {
 	t.Helper()
 	spec.Argv = []string{"sh", "-c", script}
 	r, run := newRun(t, spec)
-	go run()
+	returned := make(chan struct{})
+	go func() {
+		defer close(returned)
+		run()
+	}()
+
+	// A command that is still registered would change which orphans the next test's command stops.
+	t.Cleanup(func() {
+		natstest.Eventually(t, "the return of Run", func() bool {
+			r.app.Abort()
+			select {
+			case <-returned:
+				return true
+			default:
+				return false
+			}
+		})
+	})
 	return r
 }
 
@@ -207,21 +225,21 @@ func TestTimeToFinish(t *testing.T) {
 		want         Result
 		logged       string // "" if the command must finish, and nothing be logged
 	}{
-		{"handover", slow, Spec{Grace: Grace{long, 0}}, handOver, Result{Outcome: Stopped, Code: 7}, ""},
-		{"handover takes too long", stubborn, Spec{Grace: Grace{short, long}}, handOver, Result{Outcome: Stopped, Code: 137}, "raise --grace"},
-		{"handover with --on-loss kill", stubborn, Spec{Grace: Grace{long, long}, OnLoss: KillOnLoss()}, handOver, Result{Outcome: Stopped, Code: 137}, "--on-loss"},
+		{"handover", slow, Spec{Grace: Grace{Finish: long, Loss: 0}}, handOver, Result{Outcome: Stopped, Code: 7}, ""},
+		{"handover takes too long", stubborn, Spec{Grace: Grace{Finish: short, Loss: long}}, handOver, Result{Outcome: Stopped, Code: 137}, "raise --grace"},
+		{"handover with --on-loss kill", stubborn, Spec{Grace: Grace{Finish: long, Loss: long}, OnLoss: KillOnLoss()}, handOver, Result{Outcome: Stopped, Code: 137}, "--on-loss"},
 		{"signal has no limit", slow, Spec{}, shutdown, Result{Code: 7}, ""},
 		{"signal that also ends ctx has no limit", slow, Spec{}, func(r *testRun, _ string) { r.shutdown(); r.finish(context.Cause(r.signaled)) }, Result{Code: 7}, ""},
-		{"handover limits a signal", stubborn, Spec{Grace: Grace{short, long}}, func(r *testRun, _ string) { r.shutdown(); r.handOver() }, Result{Outcome: Stopped, Code: 137}, "raise --grace"},
+		{"handover limits a signal", stubborn, Spec{Grace: Grace{Finish: short, Loss: long}}, func(r *testRun, _ string) { r.shutdown(); r.handOver() }, Result{Outcome: Stopped, Code: 137}, "raise --grace"},
 		{"second signal", `trap "" TERM; echo ready; exec sleep 1000`, Spec{}, func(r *testRun, _ string) { time.Sleep(short); r.app.Abort() }, Result{Code: 137}, "second signal"},
-		{"delayed SIGTERM is not needed", `echo ready; sleep 0.5; echo finished`, Spec{Grace: Grace{long, 0}, DelayTerm: true}, shutdown, Result{}, ""},
-		{"delayed SIGTERM", slow, Spec{Grace: Grace{short, 0}, DelayTerm: true}, shutdown, Result{Code: 7}, "has not exited within"},
-		{"leftovers", upload, Spec{Grace: Grace{long, 0}}, none, Result{}, ""},
-		{"leftovers in a handover", upload, Spec{Grace: Grace{long, 0}}, func(r *testRun, pid string) { awaitExit(r.t, pid); r.handOver(); r.shutdown() }, Result{}, ""},
-		{"leftovers take too long", daemon, Spec{Grace: Grace{short, long}}, none, Result{LeftoversStopped: true}, "raise --grace"},
-		{"leftovers ignore SIGTERM", `trap "" TERM; ` + daemon, Spec{Grace: Grace{short, short}}, none, Result{LeftoversStopped: true}, "killed the command"},
-		{"leftovers of a failure", daemon + "; exit 3", Spec{Grace: Grace{long, long}}, none, Result{Code: 3, LeftoversStopped: true}, "the command has failed"},
-		{"leftovers with unread input", `exec 3<&0; sleep 100 <&3 & echo $$`, Spec{Grace: Grace{short, long}, Stdin: strings.NewReader(strings.Repeat("x", 1<<20))}, none,
+		{"delayed SIGTERM is not needed", `echo ready; sleep 0.5; echo finished`, Spec{Grace: Grace{Finish: long, Loss: 0}, DelayTerm: true}, shutdown, Result{}, ""},
+		{"delayed SIGTERM", slow, Spec{Grace: Grace{Finish: short, Loss: 0}, DelayTerm: true}, shutdown, Result{Code: 7}, "has not exited within"},
+		{"leftovers", upload, Spec{Grace: Grace{Finish: long, Loss: 0}}, none, Result{}, ""},
+		{"leftovers in a handover", upload, Spec{Grace: Grace{Finish: long, Loss: 0}}, func(r *testRun, pid string) { awaitExit(r.t, pid); r.handOver(); r.shutdown() }, Result{}, ""},
+		{"leftovers take too long", daemon, Spec{Grace: Grace{Finish: short, Loss: long}}, none, Result{LeftoversStopped: true}, "raise --grace"},
+		{"leftovers ignore SIGTERM", `trap "" TERM; ` + daemon, Spec{Grace: Grace{Finish: short, Loss: short}}, none, Result{LeftoversStopped: true}, "killed the command"},
+		{"leftovers of a failure", daemon + "; exit 3", Spec{Grace: Grace{Finish: long, Loss: long}}, none, Result{Code: 3, LeftoversStopped: true}, "the command has failed"},
+		{"leftovers with unread input", `exec 3<&0; sleep 100 <&3 & echo $$`, Spec{Grace: Grace{Finish: short, Loss: long}, Stdin: strings.NewReader(strings.Repeat("x", 1<<20))}, none,
 			Result{LeftoversStopped: true}, "raise --grace"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -257,7 +275,7 @@ func TestLossThatLetsTheCommandContinue(t *testing.T) {
 
 // A paused group is continued, so that it can handle SIGTERM.
 func TestPausedCommandIsContinued(t *testing.T) {
-	r := start(t, Spec{Grace: Grace{long, long}}, `trap "echo heard; exit 0" TERM; echo ready; kill -STOP $$; while :; do sleep 0.05; done`)
+	r := start(t, Spec{Grace: Grace{Finish: long, Loss: long}}, `trap "echo heard; exit 0" TERM; echo ready; kill -STOP $$; while :; do sleep 0.05; done`)
 	r.line()
 	time.Sleep(short)
 	r.lose()

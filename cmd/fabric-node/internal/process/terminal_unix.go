@@ -14,7 +14,7 @@ import (
 
 // A command has its own process group, so the terminal treats it as a background job, and the kernel pauses
 // it when it prompts for a password. fabric-node then makes it the foreground group, as a shell does for
-// fg, until it exits or is suspended. As long as the command does not use the terminal, fabric-node keeps
+// fg, until it exits. As long as the command does not use the terminal, fabric-node keeps
 // it and handles Ctrl-C.
 
 // terminalPollInterval is how often fabric-node checks whether the command waits for the terminal.
@@ -39,7 +39,7 @@ func (c *child) lendTerminal(stop <-chan struct{}) (had bool) {
 	defer unix.Close(fd)
 	tty := &terminal{fd: fd}
 	changed := make(chan os.Signal, 1) // capacity 1: one check covers any number of signals
-	signal.Notify(changed, syscall.SIGCHLD)
+	signal.Notify(changed, syscall.SIGCHLD, syscall.SIGCONT)
 	defer signal.Stop(changed)
 	tick := time.NewTicker(terminalPollInterval)
 	defer tick.Stop()
@@ -60,7 +60,7 @@ func (c *child) lendTerminal(stop <-chan struct{}) (had bool) {
 }
 
 // handleStop lends the terminal to a command that is paused because it needs it. If the command was
-// suspended while it had the terminal, handleStop suspends this process too.
+// suspended while it had the terminal, handleStop continues it: see cli.App.RefuseSuspension.
 func (tty *terminal) handleStop(c *child) {
 	switch sig := stopSignal(c.pid); {
 	case sig == syscall.SIGTTIN, sig == syscall.SIGTTOU:
@@ -69,18 +69,16 @@ func (tty *terminal) handleStop(c *child) {
 		case err != nil:
 		case owner == unix.Getpgrp() || owner == c.pid:
 			tty.lend(c)
+		case outerWrapperHasTerminal(unix.Getpgrp(), owner):
+			// Pause as any command does that needs the terminal. The outer wrapper then lends it.
+			_ = syscall.Kill(0, syscall.SIGTTIN)
 		case !tty.warned:
 			tty.warned = true
 			c.log.Warn("the command is paused, because it needs the terminal; bring fabric-node to the foreground (fg)", "group", c.pid)
 		}
-	case sig == syscall.SIGTSTP && tty.lent: // Ctrl-Z is meant for this process as well
-		tty.takeBack()
-		suspendOwnGroup()
-		if owner, err := unix.IoctlGetInt(tty.fd, unix.TIOCGPGRP); err == nil && owner == unix.Getpgrp() {
-			tty.lend(c)
-		} else {
-			_ = signalGroup(c.pid, sigContinue)
-		}
+	case sig == syscall.SIGTSTP && tty.lent:
+		_ = signalGroup(c.pid, sigContinue)
+		_ = syscall.Kill(os.Getpid(), syscall.SIGTSTP) // its handler tells the user why
 	}
 }
 
@@ -102,18 +100,6 @@ func (tty *terminal) takeBack() {
 		tty.lent = false
 		_ = unix.IoctlSetPointerInt(tty.fd, unix.TIOCSPGRP, unix.Getpgrp())
 		signal.Reset(syscall.SIGTTOU)
-	}
-}
-
-// suspendOwnGroup stops our own process group, and returns when the shell has continued it.
-func suspendOwnGroup() {
-	continued := make(chan os.Signal, 1)
-	signal.Notify(continued, syscall.SIGCONT)
-	defer signal.Stop(continued)
-	_ = syscall.Kill(0, syscall.SIGTSTP) // another thread may receive the signal a moment later
-	select {
-	case <-continued:
-	case <-time.After(time.Second): // the system does not stop a process group that no shell controls
 	}
 }
 
