@@ -71,10 +71,13 @@ func (c *contractCell) touch(name string) {
 	natstest.Check(c.t, os.WriteFile(filepath.Join(c.dir, name), nil, 0o600))
 }
 
-// writeCommand replaces the user's command. A process of its own writes the file, because another goroutine's fork could keep it
+// writeCommand replaces the user's command.
+func (c *contractCell) writeCommand(script string) { c.writeScript("work", script) }
+
+// writeScript replaces an executable. A process of its own writes the file, because another goroutine's fork could keep it
 // open for writing, and then it could not be executed.
-func (c *contractCell) writeCommand(script string) {
-	write := exec.Command("sh", "-c", "cat >new && chmod +x new && mv new work")
+func (c *contractCell) writeScript(name, script string) {
+	write := exec.Command("sh", "-c", "cat >new && chmod +x new && mv new "+name)
 	write.Dir, write.Stdin = c.dir, strings.NewReader(script)
 	natstest.Check(c.t, write.Run())
 }

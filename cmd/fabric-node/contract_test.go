@@ -36,6 +36,7 @@ type wrapper struct {
 	takesStdin    bool
 	servesHTTP    bool
 	sharesPID     bool // several processes may have the same FABRIC_ID
+	hasProtocol   bool // it reads the command's stdout, and asks the command to finish without a signal
 	moveWaits     bool // a move waits for the command without a limit
 
 	// awaitTurn runs in the command, and returns when that has the work. It is nil if every start has the work.
@@ -69,7 +70,8 @@ var wrappers = []wrapper{
 	},
 	{
 		name: "pipe", args: "pipe", standby: "campaigning", move: "election transfer work b", failureCode: "leader_failing",
-		isService: true, startsAtOnce: true, exitsWithWork: true, servesHTTP: true, moveWaits: true, awaitTurn: (*contractWork).campaignOverPipe,
+		isService: true, startsAtOnce: true, exitsWithWork: true, servesHTTP: true, moveWaits: true, hasProtocol: true,
+		awaitTurn: (*contractWork).campaignOverPipe,
 	},
 }
 
@@ -79,6 +81,8 @@ type situation struct {
 	applies func(wrapper) bool // nil: to every wrapper
 	check   func(*contractCell)
 }
+
+func onLinux(wrapper) bool { return canFindStrays }
 
 func canMove(w wrapper) bool { return w.move != "" }
 
@@ -137,6 +141,18 @@ var situations = []situation{
 			until(c.t, "left behind were killed", func() string { return c.query("job show work") })
 		}
 	}},
+	{"leftovers are named", onLinux, func(c *contractCell) {
+		c.touch("go")
+		c.prepare("a", workDaemonizes).start().prints("waiting for the processes.*processes=" + contractWorkName)
+	}},
+	{"idle leftover", onLinux, (*contractCell).checkIdleLeftover},
+	{"unmarked daemon is stopped", onLinux, (*contractCell).checkUnmarkedDaemonIsStopped},
+	{"unmarked daemon is spared", onLinux, (*contractCell).checkUnmarkedDaemonIsSpared},
+	{"nested wrapper and cleanup", func(w wrapper) bool { return !w.hasProtocol }, (*contractCell).checkOneSIGTERM},
+	{"closed output", func(w wrapper) bool { return !w.hasProtocol }, (*contractCell).checkClosedOutput},
+	{"Ctrl-Z", nil, (*contractCell).checkSuspensionIsRefused},
+	{"script of the manual is stopped", nil, (*contractCell).checkManualScriptIsResumed},
+	{"script of the manual fails", func(w wrapper) bool { return w.exitsWithWork }, (*contractCell).checkManualScriptFails},
 	{"file on stdin", func(w wrapper) bool { return w.takesStdin }, func(c *contractCell) {
 		a := c.prepare("a", workReadsInput)
 		file := natstest.Must(os.Open(tempFile(c.t, "input", "hello")))(c.t)

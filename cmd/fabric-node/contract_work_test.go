@@ -27,15 +27,19 @@ func init() { programs[contractWorkName] = contractWorkMain }
 
 // The behaviors of the command. Only its first start in a test acts them out. Every later start is a successor, which idles.
 const (
-	workIdles       = "idles"
-	workIsSlow      = "is slow"             // it needs slowFinishTime after a request to finish
-	workIsStubborn  = "is stubborn"         // it ignores every request
-	workHasChildren = "has children"        // one is in its process group, and on Linux one has left it
-	workUploads     = "leaves an upload"    // it exits with 0, and a child needs 2 s more
-	workDaemonizes  = "leaves a daemon"     // it exits with 0, and a child ignores every request
-	workReadsInput  = "reads its input"     // and exits
-	workTakesALock  = "runs an inner lock"  // with the environment that it has inherited
-	workFails       = "fails while told to" // every start exits with 7 while the file "broken" exists
+	workIdles        = "idles"
+	workIsSlow       = "is slow"             // it needs slowFinishTime after a request to finish
+	workIsStubborn   = "is stubborn"         // it ignores every request
+	workHasChildren  = "has children"        // one is in its process group, and on Linux one has left it
+	workUploads      = "leaves an upload"    // it exits with 0, and a child needs 2 s more
+	workDaemonizes   = "leaves a daemon"     // it exits with 0, and a child ignores every request
+	workLeavesSleep  = "leaves a sleep"      // and exits with 0
+	workHidesADaemon = "hides a daemon"      // an orphan without an environment; it exits with 0 when told to
+	workCleansUp     = "cleans up"           // after SIGTERM, in a new process group
+	workPrints       = "prints"              // a line on stdout
+	workReadsInput   = "reads its input"     // and exits
+	workTakesALock   = "runs an inner lock"  // with the environment that it has inherited
+	workFails        = "fails while told to" // every start exits with 7 while the file "broken" exists
 )
 
 // slowFinishTime is longer than the default of --timeout, so the command that requests a move must wait longer too.
@@ -92,12 +96,16 @@ func (w *contractWork) act(behavior, attempt string) {
 			w.record("signal %d", sig)
 		}
 	}()
-	if behavior == workIsStubborn || behavior == workIsSlow && w.asked == nil {
+	if behavior == workIsStubborn || behavior == workCleansUp || behavior == workIsSlow && w.asked == nil {
 		signal.Notify(term, syscall.SIGTERM)
 	}
 	if behavior == workHasChildren {
 		w.startChild(workIsStubborn, false)
 		w.startChild(workIsStubborn, canFindStrays)
+	}
+	if behavior == workHidesADaemon {
+		w.runInNewSession(`env -i "$(command -v ` + contractWorkName + `)" child '` + behavior + `' &`)
+		<-w.whenExists("daemon")
 	}
 	w.record("started %s", attempt)
 	switch behavior {
@@ -121,6 +129,20 @@ func (w *contractWork) act(behavior, attempt string) {
 		<-w.whenExists("go")
 		w.startChild(behavior, false)
 		os.Exit(0)
+	case workLeavesSleep:
+		<-w.whenExists("go")
+		w.runInNewSession("sleep 100 &")
+		os.Exit(0)
+	case workHidesADaemon:
+		<-w.whenExists("go")
+		os.Exit(0)
+	case workCleansUp:
+		<-term
+		err := w.runInNewSession("sleep 1")
+		w.record("cleanup: %v, %d more signals", err, len(term))
+		os.Exit(1)
+	case workPrints:
+		fmt.Println("a line")
 	case workReadsInput:
 		w.record("input %q", must(io.ReadAll(os.Stdin)))
 		os.Exit(0)
@@ -143,7 +165,21 @@ func (w *contractWork) startChild(behavior string, ownSession bool) {
 	io.ReadAll(ready)
 }
 
+// runInNewSession runs a script that shares the lock.
+func (w *contractWork) runInNewSession(script string) error {
+	shell := exec.Command("sh", "-c", script)
+	shell.ExtraFiles = []*os.File{w.held}
+	shell.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	return shell.Run()
+}
+
 func (w *contractWork) actAsChild(behavior string) {
+	if behavior == workHidesADaemon {
+		os.WriteFile("daemon", nil, 0o600)
+		<-w.whenExists("ping")
+		w.record("daemon is alive")
+		return
+	}
 	if behavior != workUploads {
 		signal.Ignore(syscall.SIGTERM)
 	}

@@ -103,7 +103,7 @@ const ctrlC, ctrlZ = "\x03", "\x1a"
 func TestCommandAsksAtTheTerminal(t *testing.T) {
 	t.Parallel()
 	url := natstest.Start(t).URL()
-	for _, command := range []string{"lead x", "balance --restart-policy never"} {
+	for _, command := range []string{"lead x", "balance --restart-policy never", "lead y -- fabric-node lock a -- fabric-node lock b"} {
 		s := openTerminal(t)
 		wait := s.run(t, url, "fabric-node "+command+` -- sh -c 'printf "password: " >/dev/tty; read x </dev/tty; echo "got <$x>"'; echo "code $?"`)
 		s.until(t, "password: ")
@@ -155,8 +155,8 @@ func TestInterruptEndsTheScript(t *testing.T) {
 	}
 }
 
-// Ctrl-Z suspends fabric-node with the command that has the terminal; fg continues both.
-func TestSuspendedWithItsCommand(t *testing.T) {
+// Ctrl-Z suspends neither fabric-node nor a command that has the terminal.
+func TestCommandAtTheTerminalIsNotSuspended(t *testing.T) {
 	t.Parallel()
 	s := openTerminal(t)
 	wait := s.run(t, natstest.Start(t).URL(), `PS1='$((++n))> ' exec bash --norc -i`)
@@ -166,11 +166,10 @@ func TestSuspendedWithItsCommand(t *testing.T) {
 	s.typeKeys(t, "\n")
 	s.until(t, "ready")
 	s.typeKeys(t, ctrlZ)
-	s.until(t, "2> ")
-	s.typeKeys(t, "fg\n")
+	s.until(t, "Ctrl-Z is ignored")
 	s.typeKeys(t, "yes\n")
 	s.until(t, "got <yes>")
-	s.until(t, "3> ")
+	s.until(t, "2> ")
 	s.typeKeys(t, "exit $?\n")
 	if shown, code := wait(); code != exit.OK {
 		t.Errorf("exit code %d:\n%s", code, shown)

@@ -1,0 +1,112 @@
+//go:build unix
+
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// These rows of TestCommandContract are about what real programs and scripts do.
+
+func (c *contractCell) checkIdleLeftover() {
+	a := c.startPair(workLeavesSleep, "-q")
+	c.touch("go")
+	c.checkHandover()
+	if strings.Contains(a.log.String(), "left running") {
+		c.t.Error("the wrapper has waited for sleep")
+	}
+}
+
+func (c *contractCell) checkUnmarkedDaemonIsStopped() {
+	c.startPair(workHidesADaemon, "--grace", "1s").Process.Signal(syscall.SIGTERM)
+	c.checkHandover()
+}
+
+func (c *contractCell) checkUnmarkedDaemonIsSpared() {
+	c.touch("go")
+	a := c.prepare("a", workHidesADaemon).start()
+	a.prints("a daemon keeps running.*" + contractWorkName)
+	if c.exitsWithWork {
+		a.exits(exit.OK)
+	} else {
+		c.await("successor") // stopping a later command must spare it too
+		a.stop()
+	}
+
+	c.touch("ping")
+	c.await("daemon is alive")
+}
+
+// checkOneSIGTERM stops a command that runs under a second wrapper, and that starts a cleanup.
+func (c *contractCell) checkOneSIGTERM() {
+	c.writeCommand(strings.Replace(workScript, "exec ", "exec fabric-node lock inner -- ", 1))
+	a := c.prepare("a", workCleansUp).start()
+	c.await("started")
+	a.stop()
+	if got, want := c.await("cleanup:"), "<nil>, 0 more signals"; got != want {
+		c.t.Errorf("the cleanup ended with %q, want %q", got, want)
+	}
+}
+
+func (c *contractCell) checkClosedOutput() {
+	var flags []string
+	if c.name == "consume" {
+		flags = []string{"--attempts", "1"}
+	}
+	a := c.prepare("a", workPrints, flags...)
+	a.pipe(&a.Stdout).Close()
+	a.start().exits(exit.Signal + int(syscall.SIGPIPE))
+	if !c.exitsWithWork {
+		a.prints("its output is closed")
+	}
+	c.checkWorkIsResumed()
+}
+
+// checkWorkIsResumed checks that the work of host a, which has exited, counts as neither done nor failed.
+func (c *contractCell) checkWorkIsResumed() {
+	if c.isJob {
+		contains(c.t, "the job's runs", c.query("job show work"), "interrupted")
+	}
+	c.writeCommand(workScript)
+	natstest.Check(c.t, os.MkdirAll(filepath.Join(c.dir, "first"), 0o700))
+	c.prepare("b", workIdles).start()
+	c.awaitFirstAttempt("successor")
+}
+
+func (c *contractCell) checkSuspensionIsRefused() {
+	a := c.prepare("a", workIdles).start()
+	c.await("started")
+	a.Process.Signal(syscall.SIGTSTP)
+	a.prints("Ctrl-Z is ignored")
+}
+
+// useManualScript makes the first script of the manual the command. serve is the body of its server.
+func (c *contractCell) useManualScript(serve string) {
+	page := natstest.Must(os.ReadFile("../../docs/commands.md"))(c.t)
+	c.writeCommand(string(regexp.MustCompile("(?s)```sh\n(.*?)```").FindSubmatch(page)[1]))
+	c.writeScript("serve", "#!/bin/sh\n"+serve+"\n")
+	c.writeScript("flush-log", "#!/bin/sh\necho flushed >>events\n")
+}
+
+func (c *contractCell) checkManualScriptIsResumed() {
+	c.useManualScript(`trap 'sleep 0.2; echo stopped >>events; exit 0' TERM; echo started >>events; while :; do sleep 0.2; done`)
+	a := c.prepare("a", workIdles, "--grace", "3s").start()
+	c.await("started")
+	a.stop()
+	if got, want := c.events(), "started\nstopped\nflushed\n"; got != want {
+		c.t.Errorf("the script did %q, want %q", got, want)
+	}
+	c.checkWorkIsResumed()
+}
+
+func (c *contractCell) checkManualScriptFails() {
+	c.useManualScript("exit 7")
+	c.prepare("a", workIdles).start().exits(7)
+}
