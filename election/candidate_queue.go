@@ -28,6 +28,8 @@ type candidateQueue struct {
 	mu         sync.Mutex // guards the fields below
 	candidates map[string]*candidate
 	preempting bool // Term.servePreemption is running, or has chosen a candidate
+
+	followsMembers bool // followMembers has been started
 }
 
 // A candidate is a node that waits to lead.
@@ -37,6 +39,7 @@ type candidate struct {
 	priority     int
 	preempts     bool // it has Config.Preempt and a higher priority than the leader
 	guest        bool // guests are never in the members' view
+	wasListed    bool // the members' view has had it since it registered
 	registeredAt time.Time
 	missingSince time.Time // since when it has been missing from the members' view; zero while it is listed
 	sentRank     int       // the rank that was last sent to it, or -1
@@ -58,6 +61,7 @@ func (q *candidateQueue) add(pid string, m controlMsg) {
 	}
 	c.inc, c.priority, c.sentRank = m.Inc, m.Priority, -1 // -1 forces a reply
 	c.registeredAt, c.missingSince, c.guest = time.Now(), time.Time{}, m.Guest
+	c.wasListed = false
 	c.preempts = m.Preempt && m.Priority > q.term.e.cfg.Priority
 	q.sendRanks()
 	start := c.preempts && !q.preempting
@@ -123,6 +127,7 @@ func (q *candidateQueue) prune() {
 		switch m, ok := v.Find(pid); {
 		case ok && m.Inc == c.inc, c.guest:
 			c.missingSince = time.Time{}
+			c.wasListed = true
 		case m.Inc > c.inc, !c.missingSince.IsZero() && time.Since(c.missingSince) > missingCandidateTTL:
 			delete(q.candidates, pid)
 		case c.missingSince.IsZero():
@@ -146,10 +151,12 @@ func (q *candidateQueue) sorted() []*candidate {
 	return order
 }
 
-// sendRanks notifies every candidate whose rank has changed. The caller holds q.mu.
+// sendRanks notifies every candidate whose rank has changed, and stores the priorities in the
+// claim. The caller holds q.mu.
 func (q *candidateQueue) sendRanks() {
 	q.prune()
 	order := q.sorted()
+	q.storePriorities(order)
 	for i, c := range order {
 		rank := min(i, maxStandbys)
 		if c.sentRank == rank {

@@ -200,7 +200,7 @@ func (ca *candidate) awaitHolderChange(ctx context.Context, e kv.Entry, r ClaimR
 }
 
 // deferToOthers delays taking a free claim: first for the process that the claim was handed to, then for
-// candidates of higher rank. If a newer record than e appears meanwhile, it returns that record with
+// candidates of higher priority or rank. If a newer record than e appears meanwhile, it returns that record with
 // changed set. A record does not show its age, so the target of a handover always gets the full delay.
 func (ca *candidate) deferToOthers(ctx context.Context, e kv.Entry, r ClaimRecord) (changed bool, _ kv.Entry, err error) {
 	var wait time.Duration
@@ -211,8 +211,11 @@ func (ca *candidate) deferToOthers(ctx context.Context, e kv.Entry, r ClaimRecor
 	if e.Value == nil && e.Rev > 0 { // the record was deleted, and its holder may still be working
 		mustWait, wait = true, ca.c.s.LongestWait()
 	}
-	if ca.policy.Delay != nil && r.To != ca.c.s.cfg.PID {
-		wait += ca.policy.Delay()
+	if r.To != ca.c.s.cfg.PID {
+		wait += r.priorityDelay(ca.policy.Priority)
+		if ca.policy.Delay != nil {
+			wait += ca.policy.Delay()
+		}
 	}
 	if wait <= 0 || ca.policy.NoWait && !mustWait {
 		return false, e, nil

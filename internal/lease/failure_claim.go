@@ -20,6 +20,7 @@ func (g *Grant) Stable() bool { return time.Since(g.began) >= StableAfter }
 // terms if the grant is stable.
 func (g *Grant) currentRecord() ClaimRecord {
 	r := g.record
+	r.WaitingPriorities = g.waitingPriorities.Get()
 	if g.Stable() {
 		r.Failure, r.EarlierFailure = nil, nil
 		r.Stable = r.Service

@@ -91,6 +91,8 @@ type fencedWriter struct {
 	outcomeUnknown bool   // the server may still store an earlier write under rev
 	pendingRewrite *ClaimRecord
 	written        map[string]uint64 // by key: the revision of this grant's last acknowledged write
+
+	storedPriorities []int // WaitingPriorities of the record at rev
 }
 
 func (w *fencedWriter) init(ctx context.Context, rev uint64) {
@@ -262,6 +264,7 @@ func (g *Grant) rewriteClaim(ctx context.Context) error {
 	}
 	switch {
 	case err == nil:
+		w.storedPriorities = w.pendingRewrite.WaitingPriorities
 		w.rev, w.outcomeUnknown, w.pendingRewrite = rev, false, nil
 		return nil
 	case errors.Is(err, kv.ErrRefused) && g.isFenced(ctx):

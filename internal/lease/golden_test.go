@@ -62,3 +62,10 @@ func TestGoldenSessionsAndClaims(t *testing.T) {
 func as[R any](parse func(kv.Entry) (R, error)) func(kv.Entry) (any, error) {
 	return func(e kv.Entry) (any, error) { return parse(e) }
 }
+
+// TestGoldenLevel6Claims checks the fields that level 6 has added to claims.
+func TestGoldenLevel6Claims(t *testing.T) {
+	g := natstest.OpenGolden(t, "level6/claims.txt")
+	g.JSON("pid-lease", encode(PIDRecord{State: stateHeld, LeaseMS: 120_000}))
+	g.JSON("waiting-priorities", encode(ClaimRecord{State: stateHeld, WaitingPriorities: []int{100, 0}}))
+}

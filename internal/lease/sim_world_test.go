@@ -305,6 +305,9 @@ func (w *simWorld) writeEntries(ctx context.Context, g *lease.Grant, name string
 		return
 	}
 	for n := 0; ctx.Err() == nil; n++ {
+		if n == 3 {
+			g.SetWaitingPriorities([]int{1}) // rewrites the claim between the values
+		}
 		try, cancel := context.WithTimeout(ctx, time.Second)
 		g.Put(try, key, strconv.AppendInt(nil, int64(n), 10)) // in doubt: the next one settles it
 		cancel()
