@@ -43,6 +43,7 @@ func (m *member) trackMembers(ctx context.Context, before *roster.View, report f
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+	m.reconciler.countLog.noteEarlier(before)
 	t := memberTracker{m: m, initialView: before, records: map[string]memberrecord.Record{}, entries: map[string]kv.Entry{}, reservedUntil: map[string]time.Time{}, endedCache: map[membershipID]bool{}, evictions: map[string]eviction{}}
 	recordsRead, evictionsRead := false, false
 	for {

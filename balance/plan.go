@@ -69,14 +69,10 @@ func (p viewPlanner) plan(before, next *roster.View) (soon bool) {
 		}
 	})
 	slices.SortFunc(next.Members, func(a, b *roster.Member) int { return order(a.PID, b.PID) })
-	next.Units = p.partitionCount(before, next, k)
-	// A coordinator without FixedPartitions may have changed the number. It can return once nobody holds a partition.
-	wrongCount := p.fixedPartitions > 0 && k.Partitioned && next.Units != p.fixedPartitions
-	if wrongCount && !slices.ContainsFunc(next.Members, func(m *roster.Member) bool { return m.Slots != "" || m.Revoking != "" }) {
-		next.Units, wrongCount = p.fixedPartitions, false
-	}
+
+	revokeAll := p.planPartitionCount(before, next, k)
 	target, units := p.targetAssignment(next, k)
-	if wrongCount {
+	if revokeAll {
 		clear(target)
 	}
 	switch k.Mode {
@@ -184,42 +180,6 @@ func (p viewPlanner) carryOver(before, next *roster.View, k placement.Kind) {
 func (p viewPlanner) hasReleased(m *roster.Member) bool {
 	return p.ended[membershipOf(m)] || p.acked[membershipOf(m)] >= m.RevokedAt
 }
-
-// partitionCount returns the number of partitions for next, and splits the members' partitions if it has
-// grown. It grows only by a power of two, at a member's request. An invalid number is ignored, whether it
-// comes from a member or from the view.
-func (p viewPlanner) partitionCount(before, next *roster.View, k placement.Kind) int {
-	if !k.Partitioned {
-		return before.Units
-	}
-	units := before.Units
-	if !validPartitionCount(units) || before.Kind != next.Kind || !slices.ContainsFunc(before.Members, func(m *roster.Member) bool { return !m.Passive && !m.Refused }) {
-		units = 0 // start over, also if the group had no active member
-	}
-	deciding := slices.DeleteFunc(slices.Clone(decidingMembers(next.Members)), func(m *roster.Member) bool { return m.Refused })
-	for _, m := range deciding {
-		if units == 0 && m.Kind == next.Kind && validPartitionCount(m.Parts) {
-			units = m.Parts
-		}
-	}
-	for _, m := range deciding {
-		if m.Kind != next.Kind || m.Parts <= units || !validPartitionCount(m.Parts) || units <= 0 || m.Parts%units != 0 {
-			continue
-		}
-		factor := m.Parts / units
-		if factor&(factor-1) != 0 {
-			continue
-		}
-		for _, o := range next.Members {
-			o.Slots = string(placement.Set(o.Slots).Split(units, factor))
-			o.Revoking = string(placement.Set(o.Revoking).Split(units, factor))
-		}
-		units = m.Parts
-	}
-	return units
-}
-
-func validPartitionCount(n int) bool { return n >= 1 && n <= MaxPartitions }
 
 // targetAssignment returns what each member should have once all moves are complete, and the total number
 // of indices or partitions.

@@ -15,10 +15,13 @@ import (
 
 // A reconciler applies each new view to one member, in every mode. In the strict modes it also obtains a
 // fencing token before the member may use a new index, and acknowledges a revocation after the callbacks
-// have returned. Only the goroutine of member.reconcileLoop uses it, except for the fields that mu guards.
+// have returned. Only the goroutine of member.reconcileLoop uses it, except for countLog.noteEarlier and
+// the fields that mu guards.
 type reconciler struct {
 	m   *member
 	own ownership
+
+	countLog partitionCountLog
 
 	ack       ackState
 	storedAck latest.Value[storedAck]
@@ -130,6 +133,7 @@ func (r *reconciler) reconcile(v *roster.View, hold *lease.Hold) {
 		m.group.end(ErrMismatch)
 		return
 	}
+	r.countLog.check(&m.cfg, v)
 	r.own.applyView(v)
 	if m.cfg.Mode == Default { // the member follows each view at once
 		r.own.held = r.own.allowed

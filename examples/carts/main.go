@@ -16,6 +16,7 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -25,6 +26,13 @@ import (
 	"github.com/natsfabric/natsfabric/fabric/login"
 )
 
+// The carts are stored by partition, so another number of partitions would lose them. FixedPartitions
+// refuses it while other processes run, and the value under countKey after all have stopped.
+const (
+	partitionCount = 64
+	countKey       = "partition-count"
+)
+
 func main() {
 	if len(os.Args) != 2 {
 		log.Fatal("usage: carts NAME")
@@ -32,7 +40,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	cfg := fabric.Config{Cluster: "shop", Env: os.Getenv("FABRIC_ENV"), PID: fabric.PID(os.Args[1]), Login: login.Find}
-	s, err := open(ctx, cfg)
+	s, err := open(ctx, cfg, partitionCount)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -59,16 +67,20 @@ type shop struct {
 	carts map[int]map[string][]string // the carts, by partition and customer
 }
 
-func open(ctx context.Context, cfg fabric.Config) (*shop, error) {
+func open(ctx context.Context, cfg fabric.Config, partitions int) (*shop, error) {
 	s := &shop{carts: map[int]map[string][]string{}}
 	var err error
 	if s.node, err = fabric.Join(ctx, cfg); err != nil {
 		return nil, err
 	}
 	s.group, err = balance.Join(ctx, s.node, balance.Config{
-		Group: "carts", Partitions: 64, Mode: balance.StrictIndex, OnRevoke: s.save, OnAssign: s.load,
+		Group: "carts", Partitions: partitions, FixedPartitions: true,
+		Mode: balance.StrictIndex, OnRevoke: s.save, OnAssign: s.load,
 		NotReady: true, // get no partitions before s.group is set
 	})
+	if err == nil {
+		err = s.checkCount(ctx, partitions)
+	}
 	if err == nil {
 		err = s.group.SetReady(ctx, true)
 	}
@@ -81,6 +93,15 @@ func open(ctx context.Context, cfg fabric.Config) (*shop, error) {
 		_ = s.node.HandleByKey(s.node.Context(), 16, balance.RequestKey, s.group.Handler(s.handle, nil))
 	}()
 	return s, nil
+}
+
+// checkCount returns an error if the carts were stored with another number of partitions.
+func (s *shop) checkCount(ctx context.Context, partitions int) error {
+	stored, err := s.group.Get(ctx, countKey)
+	if err == nil && stored != nil && string(stored) != strconv.Itoa(partitions) {
+		return fmt.Errorf("the carts are stored in %s partitions: use that number instead of %d", stored, partitions)
+	}
+	return err
 }
 
 func key(partition int) string { return fmt.Sprint("carts-", partition) }
@@ -108,6 +129,11 @@ func (s *shop) save(ctx context.Context, partitions []int) {
 
 // load restores the carts that the previous owner has saved.
 func (s *shop) load(ctx context.Context, partitions []int) {
+	count := strconv.Itoa(s.group.Partitions().Count())
+	if err := s.group.Put(ctx, partitions[0], countKey, []byte(count)); err != nil {
+		log.Printf("the number of partitions cannot be stored: %v", err)
+	}
+
 	for _, p := range partitions {
 		carts := map[string][]string{}
 		data, err := s.group.Get(ctx, key(p))

@@ -1,20 +1,24 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/fabric/fabrictest"
 )
 
 // Carts keep their items when they move to a process that joins, and when their process leaves.
+// A process with another number of partitions is refused.
 func TestCartsMove(t *testing.T) {
 	fabrictest.FakeTime(t, func(t *testing.T) {
 		f := fabrictest.New(t)
 		start := func(pid fabric.PID) *shop {
-			s, err := open(t.Context(), f.Config(pid))
+			s, err := open(t.Context(), f.Config(pid), partitionCount)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -38,5 +42,16 @@ func TestCartsMove(t *testing.T) {
 			t.Fatal(err)
 		}
 		fill(b, 3)
+
+		if _, err := open(t.Context(), f.Config("c"), 2*partitionCount); !errors.Is(err, balance.ErrMismatch) {
+			t.Fatalf("twice the partitions beside a running process: got %v, want ErrMismatch", err)
+		}
+		if err := b.node.Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := open(t.Context(), f.Config("c"), 2*partitionCount); err == nil || !strings.Contains(err.Error(), "stored in 64") {
+			t.Fatalf("twice the partitions after a stop: got %v, want the stored number", err)
+		}
+		fill(start("d"), 4)
 	})
 }
