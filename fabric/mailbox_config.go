@@ -57,10 +57,12 @@ type Mailbox struct {
 
 	// InFlight limits the messages that have been fetched and are not done. Messages that wait for a retry
 	// count toward it; at the limit, no new messages are delivered. Default [DefaultMailInFlight].
+	// Below [RoleAdmin], the value given to [CreateMailboxes] applies, and another one is warned of.
 	InFlight int
 
 	// The fields below apply only if this node creates the fabric's mail streams, which happens at the
-	// first Join with a Mailbox or the first message of Mode Durable. Existing streams are not changed.
+	// first Join with a Mailbox or the first message of Mode Durable. Existing streams are not changed,
+	// and the node logs a warning for each field that is set to another value than theirs.
 
 	// Quota limits the waiting messages from one sender to one receiver, and Bytes the size of all waiting
 	// messages. Further messages are refused with [ErrMailboxFull]. If several goroutines send

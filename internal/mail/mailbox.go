@@ -65,7 +65,8 @@ func (s *Store) CreateMailbox(ctx context.Context, b Box) error {
 			_, err := s.js.CreateConsumer(ctx, s.mailName(), cfg)
 			return err
 		})
-		if errors.Is(err, jetstream.ErrConsumerExists) {
+		if errors.Is(err, jetstream.ErrConsumerExists) { // with equal settings, the server reports success
+			s.cfg.Logger.Warn("the mailbox exists with other settings, and keeps them; change them with: "+s.editCommand(b), "pid", b.PID)
 			return nil
 		}
 		return s.explainDenied("CONSUMER.CREATE."+s.mailName()+"."+b.Name()+"."+b.Subjects, err)
@@ -102,6 +103,7 @@ func (s *Store) Mailbox(ctx context.Context, b Box, create bool) (jetstream.Cons
 	if err != nil {
 		return nil, fmt.Errorf("mailbox %s: %w", b.Name(), err)
 	}
+	s.warnOfMailboxLimits(b, cons.CachedInfo().Config)
 	return cons, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -41,6 +42,9 @@ type Config struct {
 	Bytes int64         // of all messages, when created
 	Age   time.Duration // of a message, when created; at least MinWindow
 
+	// Requested has the limits that are not defaults. The store warns if others are in effect.
+	Requested Limits
+
 	// Denied returns the permission violation that the server has reported for subject, or nil.
 	Denied func(subject string) error
 	Logger *slog.Logger
@@ -54,6 +58,7 @@ type Store struct {
 	apiPrefix string // the prefix of the JetStream API
 
 	handles atomic.Pointer[streams] // nil until Open has succeeded
+	warned  sync.Map                // the texts that warnIfIgnored has logged
 }
 
 // streams are handles to the two streams.
@@ -92,6 +97,7 @@ func (s *Store) Open(ctx context.Context, create bool) error {
 		if err != nil {
 			return err
 		}
+		s.warnOfStreamLimits(mail.CachedInfo().Config)
 		s.handles.Store(&streams{mail, dead})
 		return nil
 	})
