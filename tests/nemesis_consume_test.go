@@ -44,7 +44,7 @@ type consumeWorkload struct {
 // consumeConfig returns the consume.Config of the members as JSON, or nil if this run has no consume group. Faults that
 // destroy acknowledged messages make the streams useless as evidence.
 func consumeConfig() json.RawMessage {
-	if *unsynced || faultIsNamed("flip-bit") || faultIsNamed("flip-claim") {
+	if *unsynced || faultIsNamed("flip-bit") || faultIsNamed("flip-claim") || faultIsNamed("restore") {
 		return nil
 	}
 	cfg := map[string]any{"Stream": "ORDERS", "Group": consumeGroup, "KeyToken": 2, "Output": consume.Output{Stream: "BILLS", Progress: "bills.progress"}}

@@ -157,7 +157,7 @@ func (l *nemesisLog) check(windows []faultWindow) error {
 	defer l.mu.Unlock()
 	buckets := 1
 	for _, w := range windows {
-		if w.kind == "bucket-deleted" || w.kind == "power-cut" && *unsynced {
+		if w.kind == "bucket-deleted" || w.kind == "restore" || w.kind == "power-cut" && *unsynced {
 			buckets++
 		}
 	}
@@ -377,6 +377,18 @@ func (l *nemesisLog) lastLeader() fabric.PID {
 		}
 	}
 	return ""
+}
+
+// beganTerm reports whether one of these processes has begun a term since a moment.
+func (l *nemesisLog) beganTerm(processes []string, since int64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i, r := range l.records {
+		if r.Kind == "term" && r.At >= since && slices.Contains(processes, l.writers[i]) {
+			return true
+		}
+	}
+	return false
 }
 
 // count counts the records of a kind whose Run has a suffix.

@@ -184,6 +184,9 @@ func (c *Cluster) Connect(opts ...nats.Option) *nats.Conn {
 	return nc
 }
 
+// StoreDir returns the directory that has the JetStream data of server i.
+func (c *Cluster) StoreDir(i int) string { return filepath.Join(c.nodes[i].dir, "jetstream") }
+
 // Monitor returns the HTTP monitoring address of server i.
 func (c *Cluster) Monitor(i int) string { return fmt.Sprint("127.0.0.1:", c.nodes[i].monitor) }
 
