@@ -18,7 +18,7 @@ import (
 func readContext(name string) (settings, error) {
 	path, err := contextPath(name)
 	if err != nil {
-		return settings{}, &Error{fmt.Sprintf("NATS context %q", name), err}
+		return settings{}, &Error{fmt.Sprintf("NATS context %q", hideContent(name)), err}
 	}
 	return readContextFile(path)
 }
@@ -88,7 +88,7 @@ func readFields(path string) (map[string]json.RawMessage, error) {
 // readContextFile reads a context file. It refuses a field that it does not support, unless the field is
 // empty or does not affect the connection.
 func readContextFile(path string) (settings, error) {
-	from := fmt.Sprintf("NATS context %q", path)
+	from := fmt.Sprintf("NATS context %q", smallfile.SafeName(path))
 	fields, err := readFields(path)
 	if err != nil {
 		return settings{}, &Error{from, err}

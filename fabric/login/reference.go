@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/address"
 	"github.com/natsfabric/natsfabric/internal/smallfile"
 )
 
@@ -38,7 +39,7 @@ func (r reference) scheme() string {
 // file returns the path of the file, and an error if there is no such file.
 func (r reference) file() (string, error) {
 	if r.scheme() != "" && r.scheme() != "file" {
-		return "", &Error{r.origin, fmt.Errorf("%s: is not supported here, only the path of a file is", r.scheme())}
+		return "", &Error{r.origin, fmt.Errorf("%s: is not supported here, only the path of a file is", hideContent(r.scheme()))}
 	}
 	path := r.text
 	if r.scheme() == "file" {
@@ -46,7 +47,7 @@ func (r reference) file() (string, error) {
 	}
 	path = resolvePath(path, filepath.Dir(r.contextFile))
 	if _, err := os.Stat(path); err != nil {
-		return "", &Error{r.origin, err}
+		return "", &Error{r.origin, smallfile.HideName(err)}
 	}
 	return path, nil
 }
@@ -79,7 +80,7 @@ func (r reference) value() (string, error) {
 	case "env":
 		name := r.text[len("env://"):]
 		if text = []byte(os.Getenv(name)); len(text) == 0 {
-			err = fmt.Errorf("the variable %s is not set", name)
+			err = fmt.Errorf("the variable %s is not set", safeVariableName(name))
 		}
 	case "data":
 		head, body, _ := strings.Cut(r.text, ",")
@@ -101,6 +102,23 @@ func (r reference) value() (string, error) {
 		return "", &Error{r.origin, err}
 	}
 	return strings.TrimRight(string(text), "\r\n"), nil
+}
+
+// hideContent returns a name for an error, unless it looks like the secret that it should name.
+func hideContent(name string) string {
+	if smallfile.LooksLikeContent(name) {
+		return address.Hidden
+	}
+	return name
+}
+
+// safeVariableName also hides a name with lower-case letters, because a shell turns env://$PASSWORD
+// into the password.
+func safeVariableName(name string) string {
+	if name != strings.ToUpper(name) {
+		return address.Hidden
+	}
+	return hideContent(name)
 }
 
 // asPath returns r for a field whose text is a file path, unless it has a scheme.
@@ -167,7 +185,7 @@ func nscProfile(ref string) (p profile, err error) {
 		return p, err
 	}
 	if json.Unmarshal(text, &p) != nil || p.Creds == "" {
-		return p, fmt.Errorf("nsc knows no credentials of %s", ref)
+		return p, fmt.Errorf("nsc knows no credentials of %s", hideContent(ref))
 	}
 	return p, nil
 }

@@ -16,10 +16,11 @@ const Max = 4 << 20
 var ErrTooLarge = fmt.Errorf("the file has more than %d MiB: check its path", Max>>20)
 
 // Read is [os.ReadFile] with a limit. It stops with [ErrTooLarge] as soon as it has read more than Max bytes.
+// Its error omits a path that could be a secret: see [HideName].
 func Read(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, err
+		return nil, HideName(err)
 	}
 	defer f.Close()
 	text, err := io.ReadAll(io.LimitReader(f, Max+1))
