@@ -14,6 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/address"
 	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/smallfile"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -51,6 +52,7 @@ func Dial(ctx context.Context, cfg Config) (*Conn, error) {
 	}
 	c.Owned = true
 	began, logged := time.Now(), time.Time{}
+	var warned time.Time // of the connection limit
 	for n := 0; ; n++ {
 		nc, err := c.connect(ctx, cfg)
 		if err == nil {
@@ -66,6 +68,11 @@ func Dial(ctx context.Context, cfg Config) (*Conn, error) {
 		// for one lease.
 		if _, option := errors.AsType[*OptionError](err); option || IsPermanent(err) || full && time.Since(began) > cfg.Lease {
 			return nil, fmt.Errorf("%w to %s: %w", errdefs.ErrConnect, address.Hide(cfg.URL), err)
+		}
+		if full && n > 0 && time.Since(warned) > waitLogInterval { // a connection may just be closing
+			warned = time.Now()
+			cfg.Logger.Warn("the server or the account is at its connection limit; retrying for one lease: close other connections, or raise max_connections",
+				"pid", cfg.Subjects.Me, "url", address.Hide(cfg.URL), "lease", cfg.Lease)
 		}
 		if time.Since(logged) > waitLogInterval {
 			logged = time.Now()
@@ -91,7 +98,7 @@ func (c *Conn) connect(ctx context.Context, cfg Config) (*nats.Conn, error) {
 			continue
 		}
 		if err := option(&o); err != nil {
-			return nil, &OptionError{err}
+			return nil, &OptionError{smallfile.HideName(err)}
 		}
 	}
 	type result struct {
@@ -101,7 +108,7 @@ func (c *Conn) connect(ctx context.Context, cfg Config) (*nats.Conn, error) {
 	connected := make(chan result, 1) // capacity 1: the send must not block after ctx has ended
 	go func() {
 		nc, err := o.Connect()
-		connected <- result{nc, err}
+		connected <- result{nc, ExplainLogin(err, o.UserJWT)}
 	}()
 	select {
 	case r := <-connected:

@@ -64,11 +64,12 @@ func (r *reconnectPolicy) checkRefusal(rounds int) {
 		return
 	}
 	r.refusals++
-	if r.logged[err.Error()] {
+	explained := ExplainLogin(err, nc.Opts.UserJWT)
+	if r.logged[explained.Error()] {
 		return
 	}
-	r.logged[err.Error()] = true
-	r.log.Warn("the server refuses this process; retrying with backoff", "err", err)
+	r.logged[explained.Error()] = true
+	r.log.Warn("the server refuses this process; retrying with backoff", "err", explained)
 	if onRefused := r.onRefused.Load(); onRefused != nil {
 		(*onRefused)(err)
 	}

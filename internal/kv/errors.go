@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -163,6 +164,13 @@ func (e *apiError) Is(target error) bool {
 		return target == ErrNoJetStream
 	}
 	return false
+}
+
+// BucketIsFull reports whether a write failed because of the bucket's own size limit, and not that
+// of the server or the account.
+func BucketIsFull(err error) bool {
+	e, ok := errors.AsType[*apiError](err)
+	return ok && e.ErrCode == codeStoreFailed && strings.Contains(e.Description, "maximum bytes exceeded")
 }
 
 // decode decodes a JetStream reply into v, and returns the error that the reply carries.
