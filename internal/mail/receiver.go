@@ -100,9 +100,10 @@ func NewReceiver(s *Sender, o Options) *Receiver {
 	}
 }
 
-// Begin opens the mailbox and starts to receive. The node must hold its PID.
+// Begin opens the mailbox and starts to receive. The node must hold its PID. Only ctx limits the
+// wait, because the election of a stream's leader can take longer than a send may.
 func (r *Receiver) Begin(ctx context.Context) error {
-	if err := r.sender.open(ctx); err != nil {
+	if err := r.sender.awaitStreams(ctx); err != nil {
 		return err
 	}
 	if err := r.open(ctx); err != nil {
