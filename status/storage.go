@@ -65,12 +65,12 @@ func (f *Fabric) checkReplicas(stream string, c replicas.Contact) {
 		}
 		p := Problem{Severity: Warning, Server: absent.Server, Fix: "start or replace that server, and stop no other until then"}
 		f.addProblem(CodeReplicaLost, p, f.command("doctor"),
-			"the replica on the server %s is unreachable, so %s has only %d of its %d replicas", absent.Server, stream, c.InContact, c.Want)
+			"the replica on the server %s is unreachable, so %s has only %d of its %d replicas", absent.Server, stream, len(c.Present), c.Want)
 	}
 
 	if c.Unassigned > 0 && !reported("") {
 		p := Problem{Severity: Warning, Fix: "add a server with a new name, and stop no other until then"}
 		f.addProblem(CodeReplicaLost, p, f.command("doctor"),
-			"%s has only %d of its %d replicas, because the cluster has too few servers", stream, c.InContact, c.Want)
+			"%s has only %d of its %d replicas, because the cluster has too few servers", stream, len(c.Present), c.Want)
 	}
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// contactTimeout is how long a replica may be silent. It replies to a heartbeat every second.
-const contactTimeout = 5 * time.Second
+// ContactTimeout is how long a replica may be silent. It replies to a heartbeat every second.
+const ContactTimeout = 5 * time.Second
 
 // unknownSilence is the Silence of a replica whose last reply is not known. It exceeds any limit.
 const unknownSilence time.Duration = math.MaxInt64
@@ -24,7 +24,7 @@ const unknownSilence time.Duration = math.MaxInt64
 // Contact describes the replicas of one stream, or the voters of a cluster.
 type Contact struct {
 	Want       int      // how many there should be
-	InContact  int      // including the leader
+	Present    []string // the servers that are in contact, including the leader
 	Absent     []Absent // in the order of their servers' names
 	Unassigned int      // how many have no server, as after the removal of one
 }
@@ -33,11 +33,6 @@ type Contact struct {
 type Absent struct {
 	Server  string        // safe to print
 	Silence time.Duration // how long it has not replied
-}
-
-// IsAbsent reports whether server has a replica that is not in contact.
-func (c Contact) IsAbsent(server string) bool {
-	return slices.ContainsFunc(c.Absent, func(a Absent) bool { return a.Server == server })
 }
 
 // OfStream counts the replicas of a stream.
@@ -49,25 +44,25 @@ func OfStream(info *jetstream.StreamInfo) Contact {
 // report, on its server's clock. Without a leader there are no heartbeats, so only the servers that
 // are known to be offline count as absent.
 func Count(group *jetstream.ClusterInfo, want int, now time.Time) Contact {
-	if group == nil { // a standalone server
-		return Contact{Want: 1, InContact: 1}
+	if group == nil { // a standalone server, which does not give its name
+		return Contact{Want: 1, Present: []string{""}}
 	}
 
 	c := Contact{Want: want}
 	hasLeader := group.Leader != ""
 	for _, peer := range group.Replicas {
 		silence := silenceOf(peer, group.LeaderSince, now)
-		if peer.Offline || hasLeader && silence > contactTimeout {
+		if peer.Offline || hasLeader && silence > ContactTimeout {
 			c.Absent = append(c.Absent, Absent{printableName(peer.Name), silence})
 		} else {
-			c.InContact++
+			c.Present = append(c.Present, printableName(peer.Name))
 		}
 	}
 	slices.SortFunc(c.Absent, func(a, b Absent) int { return strings.Compare(a.Server, b.Server) })
 
 	if hasLeader { // a leader does not list itself
-		c.InContact++
-		c.Unassigned = max(want-c.InContact-len(c.Absent), 0)
+		c.Present = append(c.Present, printableName(group.Leader))
+		c.Unassigned = max(want-len(c.Present)-len(c.Absent), 0)
 	}
 	return c
 }
@@ -85,10 +80,10 @@ func silenceOf(peer *jetstream.PeerInfo, leaderSince *time.Time, now time.Time) 
 }
 
 // printableName returns a server's name without control characters. Servers forget an absent peer's
-// name when they restart, and then report a sentence with its ID, of which this returns "peer ID".
+// name when they restart, and then report a sentence with its ID, of which this returns the ID.
 func printableName(name string) string {
 	if _, id, ok := strings.Cut(name, "(peerID: "); ok {
-		name = "peer " + strings.TrimSuffix(id, ")")
+		name = strings.TrimSuffix(id, ")")
 	}
 	return strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {

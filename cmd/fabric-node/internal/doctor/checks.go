@@ -36,6 +36,10 @@ type doctor struct {
 	streams []string
 	// partitionedGroups names the consumer groups that read a partitioned stream.
 	partitionedGroups []string
+	// credentials is the file of --credentials, with the password of the system user.
+	credentials string
+	// jetStreamServers counts the servers with JetStream that have replied, by cluster name.
+	jetStreamServers map[string]int
 
 	Found    findings
 	perfData []string   // name=value
@@ -71,7 +75,12 @@ func (d *doctor) runChecks(ctx context.Context) {
 	if !d.checkReplies(cfg) {
 		return
 	}
+	d.checkJWT("the user's JWT", d.nc.Opts.UserJWT)
+	if d.ctl != d.nc {
+		d.checkJWT("the JWT of the control connection", d.ctl.Opts.UserJWT)
+	}
 	d.checkServers()
+	d.checkVoters(ctx)
 	d.checkMaxPayload()
 	d.prefix = strings.TrimSuffix(allowed.Feed, "kv.>")
 	d.bucket = kv.New(d.ctl, kv.Config{
@@ -83,6 +92,7 @@ func (d *doctor) runChecks(ctx context.Context) {
 		d.checkLeaseLimit(ctx)
 		d.checkBucketWrites(ctx)
 	}
+	d.checkWildcardSubscribers()
 	d.checkPermissions(allowed)
 	d.checkExcessPermissions()
 }
@@ -93,7 +103,7 @@ func (d *doctor) connect(cfg fabric.Config) bool {
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 	if err != nil {
 		fix := d.App.Hint(err)
-		if errors.Is(err, nats.ErrAuthorization) {
+		if errors.Is(err, nats.ErrAuthorization) && !errors.Is(err, conn.ErrJWTExpired) {
 			fix = "provide valid credentials in NATS_CREDS, NATS_USER and NATS_PASSWORD, or --context"
 		}
 		d.Found.add("connection", Critical, fix, "%v", err)

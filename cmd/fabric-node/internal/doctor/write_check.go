@@ -49,6 +49,8 @@ func (d *doctor) checkBucketWrites(ctx context.Context) {
 	}
 	switch {
 	case err == nil, errors.Is(err, kv.ErrRefused), errors.Is(err, fabric.ErrPermission): // another doctor was faster
+	case kv.BucketIsFull(err):
+		d.Found.add("bucket", Critical, d.App.Hint(err), "the bucket does not accept new records: %v", err)
 	case errors.Is(err, kv.ErrNoRoom):
 		d.Found.add("bucket", Critical, fixLimits, "the bucket does not accept writes, so no member can renew its lease: %v", err)
 	default:
