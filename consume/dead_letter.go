@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/nats-io/nats.go"
@@ -31,8 +32,14 @@ func (c *Consumer) storeDeadLetter(m *Message, failure string) error {
 	letter := c.newDeadLetter(m, failure)
 	ctx, cancel := context.WithTimeout(c.ctx, sendTimeout(letter.Size()))
 	defer cancel()
+
+	began := time.Now()
 	_, err := c.js.PublishMsg(ctx, letter)
-	return explainRefusedPublish(c.js.Conn(), err, c.deadLetterStream.Subjects)
+	if err != nil {
+		err = fmt.Errorf("dead-letter stream %s: %w", c.cfg.DeadLetter, explainRefusedPublish(c.js.Conn(), err, c.deadLetterStream.Subjects))
+	}
+	c.noteResult(opDeadLetter, began, err)
+	return err
 }
 
 // newDeadLetter returns the dead letter for m. It leaves out whatever would keep the letter from being stored, because the

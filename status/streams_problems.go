@@ -88,6 +88,8 @@ func (f *Fabric) checkActiveStream(s *Stream) {
 			what = "read " + name
 		case consumerecord.FailingOutput:
 			what = "store its outputs"
+		case consumerecord.FailingDeadLetter:
+			what = "store a dead letter"
 		}
 		p := Problem{Severity: Critical, Fix: "fix the cause; " + string(e.PID) + " keeps retrying, and its log has the details"}
 		f.addStreamProblem(CodeConsumerFailing, s, p, "has been unable to %s for %s: %s", what, ago(f.Time.Sub(e.Since)), printable(e.Text))
@@ -154,6 +156,9 @@ func (f *Fabric) checkStuckKeys(s *Stream, match func(Stuck) bool) bool {
 	}
 	k := s.Stuck[i]
 	p := Problem{Severity: Warning, Fix: "fix the cause, or skip the message: " + f.command("consumer skip %s %d", s.Group, k.Sequence)}
+	if s.Error != nil && s.Error.Operation == consumerecord.FailingDeadLetter {
+		p.Fix = "make the dead-letter stream accept messages, because no message can be skipped until it does"
+	}
 	f.addStreamProblem(CodeConsumerStuck, s, p, "is stuck at message %d of %s: %s", k.Sequence, advice.Quote(s.Name), s.describeStuck(k, f.Time))
 	return true
 }

@@ -59,9 +59,10 @@ type Failing struct {
 
 // The values of Failing.Operation.
 const (
-	FailingRead     = "read"     // reading the stream
-	FailingOutput   = "output"   // storing outputs
-	FailingProgress = "progress" // reading or storing cursors
+	FailingRead       = "read"        // reading the stream
+	FailingOutput     = "output"      // storing outputs
+	FailingProgress   = "progress"    // reading or storing cursors
+	FailingDeadLetter = "dead_letter" // storing the dead letter of a skipped message
 )
 
 // A Stuck is a key whose first message fails, takes long, or was at a handler when a process crashed. consume.Stuck
