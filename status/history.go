@@ -110,44 +110,78 @@ var stateKeys = []string{bucketkey.Open, bucketkey.AllViews, bucketkey.AllElecti
 // them.
 const maxPendingEvents = 4096
 
-// loadStateAt returns the records that were current at a moment, and a builder that has applied them.
-func (r *reader) loadStateAt(ctx context.Context, moment time.Time) (*historyBuilder, []kv.Past, error) {
+// loadState returns the records that were current at the baseline's moment, and a builder that has
+// applied them.
+func loadState(ctx context.Context, base *baseline) (*historyBuilder, []kv.Past, error) {
 	b := newHistoryBuilder()
-	past, err := r.bucket.Last(ctx, moment, stateKeys...)
+	past, err := base.read(ctx, stateKeys...)
 	if err != nil {
 		return b, nil, err
 	}
 	for _, p := range past {
 		b.apply(p)
 	}
-	// No view records the departure of the last members, so read their PID claims too.
-	keys, working := map[string]bool{}, map[uint64]bool{}
+
+	if err := applyPIDClaims(ctx, base, b); err != nil {
+		return b, nil, err
+	}
+	b.hasBaseline = true
+	b.events = nil
+	return b, past, nil
+}
+
+// applyPIDClaims applies the PID claims of the members and leaders that b knows, because no view
+// records the departure of the last members.
+func applyPIDClaims(ctx context.Context, base *baseline, b *historyBuilder) error {
+	unclaimed := map[string][]uint64{} // the incarnations, by the key of their claim
+	working := map[uint64]bool{}
 	for _, m := range b.members.Members {
-		keys[bucketkey.PIDClaim(m.PID)] = true
+		unclaimed[bucketkey.PIDClaim(m.PID)] = []uint64{m.Inc}
 	}
 	for _, t := range b.terms {
 		if t.ended.IsZero() && names.CheckPID(t.claim.PID) == nil {
-			keys[bucketkey.PIDClaim(t.claim.PID)], working[t.claim.Inc] = true, t.claim.Job != nil
+			key := bucketkey.PIDClaim(t.claim.PID)
+			unclaimed[key] = append(unclaimed[key], t.claim.Inc)
+			working[t.claim.Inc] = t.claim.Job != nil
 		}
 	}
-	for some := range slices.Chunk(slices.Collect(maps.Keys(keys)), 1000) {
-		claims, err := r.bucket.Last(ctx, moment, some...)
+
+	for some := range slices.Chunk(slices.Collect(maps.Keys(unclaimed)), 1000) {
+		claims, err := base.read(ctx, some...)
 		if err != nil && !errors.Is(err, kv.ErrNotRecorded) {
-			return b, nil, err
+			return err
 		}
 		for _, p := range claims {
 			b.apply(p)
 			b.guests[p.Rev] = working[p.Rev]
+			delete(unclaimed, p.Key)
 		}
 	}
-	b.hasBaseline, b.events = true, nil
-	return b, past, nil
+
+	for key, incarnations := range unclaimed {
+		pid := bucketkey.PIDOf(key)
+		ended, err := base.hadEnded(ctx, pid)
+		if err != nil {
+			return err
+		}
+		if !ended {
+			continue
+		}
+		for _, inc := range incarnations { // when and how is no longer known
+			b.emitDeparture(pid, inc, leaseGap{leftCleanly: true}, "")
+		}
+	}
+	return nil
 }
 
 // streamEvents yields the events since a time. It returns nil at the present, or when the caller has left
 // the loop.
 func (r *reader) streamEvents(ctx context.Context, since time.Time, yield func(Event) bool) error {
-	b, _, err := r.loadStateAt(ctx, since)
+	base, err := r.newBaseline(ctx, since)
+	if err != nil {
+		return err
+	}
+	b, _, err := loadState(ctx, base)
 	if err != nil && !errors.Is(err, kv.ErrNotRecorded) {
 		return err
 	}
@@ -271,12 +305,19 @@ func (r *reader) applyLaterRecords(ctx context.Context, b *historyBuilder, momen
 // had no lease then or had recently departed, and Problems lists the consequences. Jobs, streams, durable
 // messages and vitals are not recorded. If the fabric has no recorder, or recording began later, the error
 // is [ErrNoHistory].
+//
+// A full history discards its oldest records. Unread then names each part whose last change before
+// the moment was discarded, and which has changed again since.
 func At(ctx context.Context, moment time.Time, cfg Config) (*Fabric, error) {
 	r, err := cfg.newReader()
 	if err != nil {
 		return nil, err
 	}
-	b, past, err := r.loadStateAt(ctx, moment)
+	base, err := r.newBaseline(ctx, moment)
+	if err != nil {
+		return nil, r.historyError(err)
+	}
+	b, past, err := loadState(ctx, base)
 	if errors.Is(err, kv.ErrNotRecorded) {
 		return nil, fmt.Errorf("%w at %s: %w", ErrNoHistory, moment.Format(time.DateTime), err)
 	}
@@ -293,6 +334,7 @@ func At(ctx context.Context, moment time.Time, cfg Config) (*Fabric, error) {
 	s := snapshot{now: moment, past: true, verifyLeases: true, history: b}
 	for _, p := range past {
 		switch {
+		case p.Value == nil: // deleted
 		case p.Key == bucketkey.Open:
 			s.open = p.Entry
 		case bucketkey.IsView(p.Key):
@@ -308,6 +350,10 @@ func At(ctx context.Context, moment time.Time, cfg Config) (*Fabric, error) {
 	s.coordinatorAlive = listed && s.alive(coordinator.PID, coordinator.Inc)
 	f := s.build(r.cfg)
 	f.findPastProblems()
+	f.Unread, err = base.unknownParts(ctx)
+	if err != nil {
+		return nil, r.historyError(err)
+	}
 	return f, nil
 }
 

@@ -128,6 +128,21 @@ func (b *Bucket) AfterOf(ctx context.Context, pattern string, seq uint64, since 
 	}
 }
 
+// FirstRecorded reads the oldest record that the recorder still has of the keys that match pattern.
+// If there is none, the error is [ErrNotRecorded].
+func (b *Bucket) FirstRecorded(ctx context.Context, pattern string) (Past, error) {
+	found, _, err := b.readRecorder(ctx, struct {
+		Batch int    `json:"batch"`
+		Match string `json:"next_by_subj"`
+		Seq   uint64 `json:"seq"`
+	}{Batch: 1, Match: "$KV." + b.cfg.Name + "." + pattern, Seq: 1})
+	if len(found) == 0 {
+		return Past{}, cmp.Or(err, ErrNotRecorded)
+	}
+	err = b.joinPast(ctx, found)
+	return found[0], err
+}
+
 // IdleBeforeOpen returns the time of the last write before this process opened the bucket, and the time of that
 // opening. Both are on the server's clock. They are zero if the bucket has not been opened.
 func (b *Bucket) IdleBeforeOpen() (from, to time.Time) {
