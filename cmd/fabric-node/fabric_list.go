@@ -22,7 +22,10 @@ func newFabricList(a *cli.App) *cobra.Command {
 		Short: "List the fabrics of a server, with their groups and elections",
 		Long: `List every fabric in the user's account, with the number of its members, its balance
 groups and its elections. The user needs the permission to list streams
-($JS.API.STREAM.NAMES), and to read each fabric.`,
+($JS.API.STREAM.NAMES), and to read each fabric.
+
+STORED and RESERVED are the storage of one replica. JetStream reserves the size limit of a
+stream even while it is empty, so delete the fabrics that are no longer used.`,
 		Example: `  fabric-node fabric list
   fabric-node fabric list -o json | jq -r '.fabrics[] | select(.members == 0).cluster'`,
 		Args: cli.Exactly(0, 0, ""),
@@ -43,6 +46,8 @@ type fabricObject struct {
 	Groups    []string `json:"groups"`
 	Elections []string `json:"elections"`
 	Error     string   `json:"error,omitempty"` // why it could not be read
+	// Storage is absent if it could not be read.
+	Storage *storageObject `json:"storage,omitempty"`
 }
 
 func listFabrics(ctx context.Context, a *cli.App, cfg status.Config) error {
@@ -73,6 +78,10 @@ func listFabrics(ctx context.Context, a *cli.App, cfg status.Config) error {
 				one.Elections = append(one.Elections, e.Name)
 			}
 		}
+		one.Storage, err = readStorage(ctx, a, cfg)
+		if err != nil && one.Error == "" {
+			a.Note("cannot read the storage of %s/%s: %v", s.Cluster, s.Env, err)
+		}
 		o.Fabrics = append(o.Fabrics, one)
 	}
 	if !a.Table() {
@@ -82,13 +91,17 @@ func listFabrics(ctx context.Context, a *cli.App, cfg status.Config) error {
 		a.Note("this server has no fabric in this account")
 		return nil
 	}
-	t := screen.NewTable("CLUSTER", "ENV", ">MEMBERS", "GROUPS", "ELECTIONS")
+	t := screen.NewTable("CLUSTER", "ENV", ">MEMBERS", ">STORED", ">RESERVED", "GROUPS", "ELECTIONS")
 	for _, f := range o.Fabrics {
+		stored, reserved := "?", "?"
+		if f.Storage != nil {
+			stored, reserved = mebibytes(f.Storage.StoredBytes), mebibytes(f.Storage.ReservedBytes)
+		}
 		if f.Error != "" {
-			t.Add(f.Cluster, f.Env, "?", f.Error)
+			t.Add(f.Cluster, f.Env, "?", stored, reserved, f.Error)
 			continue
 		}
-		t.Add(f.Cluster, f.Env, f.Members, strings.Join(f.Groups, " "), strings.Join(f.Elections, " "))
+		t.Add(f.Cluster, f.Env, f.Members, stored, reserved, strings.Join(f.Groups, " "), strings.Join(f.Elections, " "))
 	}
 	return a.List(t)
 }
