@@ -22,7 +22,7 @@ import (
 
 // serverWithCertificate starts a TLS server whose certificate and CA remain valid for the given times. It returns the
 // server's URL, and makes the commands of the test trust the CA.
-func serverWithCertificate(t *testing.T, serverLife, caLife time.Duration) string {
+func serverWithCertificate(t *testing.T, host string, serverLife, caLife time.Duration) string {
 	t.Helper()
 	public, key, err := ed25519.GenerateKey(rand.Reader)
 	natstest.Check(t, err)
@@ -33,7 +33,11 @@ func serverWithCertificate(t *testing.T, serverLife, caLife time.Duration) strin
 	}
 	leaf := &x509.Certificate{
 		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "nats"}, NotBefore: now.Add(-time.Hour), NotAfter: now.Add(serverLife),
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+	}
+	if ip := net.ParseIP(host); ip != nil {
+		leaf.IPAddresses = []net.IP{ip}
+	} else {
+		leaf.DNSNames = []string{host}
 	}
 	sign := func(c *x509.Certificate) []byte {
 		return natstest.Must(x509.CreateCertificate(rand.Reader, c, ca, public, key))(t)
@@ -42,7 +46,8 @@ func serverWithCertificate(t *testing.T, serverLife, caLife time.Duration) strin
 	natstest.Check(t, os.WriteFile(caFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: sign(ca)}), 0o600))
 	t.Setenv("NATS_CA", caFile)
 	config := &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{sign(leaf)}, PrivateKey: key}}}
-	return "tls://" + natsServer(t, &server.Options{JetStream: true, TLSConfig: config, TLSTimeout: 10})
+	addr := natsServer(t, &server.Options{JetStream: true, TLSConfig: config, TLSTimeout: 10})
+	return "tls://" + strings.Replace(addr, "127.0.0.1", host, 1)
 }
 
 func TestDoctorWarnsOfExpiringCertificate(t *testing.T) {
@@ -57,7 +62,7 @@ func TestDoctorWarnsOfExpiringCertificate(t *testing.T) {
 		{"the CA expires first", 90 * day, 2*day + 90*time.Minute, []string{"a CA certificate of", "expires in 2d1h"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			_, wrong := examine(t, "-s", serverWithCertificate(t, tt.server, tt.ca))
+			_, wrong := examine(t, "-s", serverWithCertificate(t, "127.0.0.1", tt.server, tt.ca))
 			got, warned := wrong["certificate"]
 			if _, connected := wrong["bucket"]; !connected || warned != (tt.want != nil) { // the server has no fabric yet
 				t.Fatalf("found %v, want a warning with %q", wrong, tt.want)
@@ -71,5 +76,21 @@ func TestDoctorWarnsOfExpiringCertificate(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// Each listed server has a certificate for its own host only.
+func TestDoctorAcceptsACertificateForEachHost(t *testing.T) {
+	byName := serverWithCertificate(t, "localhost", 1000*time.Hour, 1000*time.Hour)
+	authorities := natstest.Must(os.ReadFile(os.Getenv("NATS_CA")))(t)
+	byAddress := serverWithCertificate(t, "127.0.0.1", 1000*time.Hour, 1000*time.Hour)
+	authorities = append(authorities, natstest.Must(os.ReadFile(os.Getenv("NATS_CA")))(t)...)
+	t.Setenv("NATS_CA", tempFile(t, "ca.pem", string(authorities)))
+
+	for range 8 { // doctor connects to a random server first
+		_, wrong := examine(t, "-s", byName+","+byAddress)
+		if _, connected := wrong["bucket"]; !connected || wrong["routes"].Message+wrong["certificate"].Message != "" {
+			t.Fatalf("found %v, want nothing about the servers", wrong)
+		}
 	}
 }

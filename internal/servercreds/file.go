@@ -10,7 +10,9 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"runtime"
+	"strings"
 
 	"github.com/natsfabric/natsfabric/internal/atomicfile"
 	"github.com/natsfabric/natsfabric/internal/smallfile"
@@ -22,6 +24,8 @@ const (
 	clientUser = "fabric"
 	// maxFileSize limits the size of the file, because the path may name the wrong file.
 	maxFileSize = 64 << 10
+	// maxNameLength tells the name of a new file from its content in base64, which is longer.
+	maxNameLength = 160
 )
 
 // A File is the content of a credentials file. Printing it shows no secrets.
@@ -52,6 +56,10 @@ func ReadOrCreate(path string) (*File, error) {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return f, err
 	}
+	isContent := strings.Contains(path, `"password"`) || len(filepath.Base(path)) > maxNameLength
+	if isContent && smallfile.LooksLikeContent(path) { // the new file's name would be the secret
+		return nil, err
+	}
 
 	text, err := json.MarshalIndent(New(), "", "  ")
 	if err != nil {
@@ -59,7 +67,7 @@ func ReadOrCreate(path string) (*File, error) {
 	}
 	err = atomicfile.Create(path, append(text, '\n'), 0o600)
 	if err != nil && !errors.Is(err, fs.ErrExist) { // another server may have created it meanwhile
-		return nil, err
+		return nil, smallfile.HideName(err)
 	}
 	return Read(path)
 }
@@ -69,7 +77,7 @@ func ReadOrCreate(path string) (*File, error) {
 func Read(path string) (*File, error) {
 	st, err := os.Stat(path)
 	if err != nil {
-		return nil, err
+		return nil, smallfile.HideName(err)
 	}
 	switch {
 	case !st.Mode().IsRegular() || st.Size() > maxFileSize:

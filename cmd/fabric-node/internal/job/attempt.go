@@ -83,10 +83,14 @@ func (s *supervisor) warnOfSimilarFabric(ctx context.Context) {
 	}
 }
 
+var digits = regexp.MustCompile(`[0-9]+`)
+
 // mayBeTypoOf reports whether name is close to other, or has the same letters in a different order.
+// Names that differ only in their numbers, such as pr-101 and pr-102, belong to a series.
 func mayBeTypoOf(name, other string) bool {
 	letters := func(s string) []byte { return slices.Sorted(slices.Values([]byte(s))) }
-	return name != other && (cli.Nearest(name, []string{other}) != "" || slices.Equal(letters(name), letters(other)))
+	sameSeries := digits.ReplaceAllString(name, "0") == digits.ReplaceAllString(other, "0")
+	return !sameSeries && (cli.Nearest(name, []string{other}) != "" || slices.Equal(letters(name), letters(other)))
 }
 
 // A startError says why the command could not be started. It wraps election.ErrNotBegun, so that another

@@ -33,3 +33,14 @@ func TestLabelMustBeUTF8(t *testing.T) {
 		t.Errorf("check = %v, want exit code 2 because of the label", err)
 	}
 }
+
+func TestMayBeTypoOf(t *testing.T) {
+	for pair, want := range map[[2]string]bool{
+		{"shpo", "shop"}: true, {"pr0duction", "production"}: true, {"rp-101", "pr-101"}: true,
+		{"shop", "shop"}: false, {"pr-102", "pr-101"}: false, {"pr-12", "pr-21"}: false, {"pr-100", "pr-10"}: false,
+	} {
+		if got := mayBeTypoOf(pair[0], pair[1]); got != want {
+			t.Errorf("mayBeTypoOf(%q) = %t, want %t", pair, got, want)
+		}
+	}
+}
