@@ -87,6 +87,8 @@ func Run(ctx context.Context, a *cli.App, spec Spec) Result {
 		return stoppedBeforeStart(Lost, context.Cause(held))
 	case ctx.Err() != nil:
 		return stoppedBeforeStart(Stopped, context.Cause(ctx))
+	case a.FakeCommand != nil:
+		return runFake(ctx, a.FakeCommand, spec)
 	}
 	log := a.Log.With("command", spec.Argv[0]).With(spec.LogAttrs...)
 
