@@ -100,14 +100,18 @@ type Config struct {
 	// [Group.Partitions]. Layout must be Contiguous, and Mode then applies to the partitions. At most
 	// [MaxPartitions].
 	//
-	// The number belongs to the group, and a member that requests another one gets the group's. The
-	// exception lets a group grow: if an active member requests the group's number times a power of two,
-	// the group adopts it, and every key keeps its owner.
+	// The number belongs to the group, even after all members have stopped. A member that requests
+	// another one gets the group's, and logs a warning. The exception lets a group grow: if an active
+	// member requests the group's number times a power of two, the group adopts it, with a warning.
+	// In the default mode every key then keeps its owner. A strict group first revokes all partitions.
 	Partitions int
 
 	// FixedPartitions keeps the number of partitions from growing: an active member that asks for
 	// another number than Partitions is not admitted ([ErrMismatch]). Set it if data is stored per
 	// partition. The group uses the coordinator's setting, so set it on every member.
+	//
+	// After all members have stopped, the group adopts any number with FixedPartitions. So store the
+	// number with such data and check it, as examples/carts does.
 	FixedPartitions bool
 
 	// Weight is how many partitions a worker of this member gets, relative to the workers of other members.
@@ -142,6 +146,8 @@ type Config struct {
 	// Rejoin is how long the member's indices stay reserved after it has left or failed. If the PID joins
 	// again in time, it gets the same indices, and those of the other members do not move. Until then
 	// nobody works on them. Use it for rolling restarts. Default 0, at most [MaxRejoin].
+	//
+	// A random PID cannot return, so without fabric.Config.PID, Rejoin is ignored with a warning.
 	Rejoin time.Duration
 
 	// Probation limits how long a PID that keeps failing must wait for indices, so that a crash loop does
