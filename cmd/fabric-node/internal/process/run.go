@@ -75,8 +75,8 @@ type Spec struct {
 // Run runs a command, and returns when it and all processes that it has started are gone.
 //
 // When ctx ends, the command gets SIGTERM and has Grace.Finish to exit. When fabric.Held(ctx) ends, it has Grace.Loss at most.
-// If it exits with 0 unasked, its leftovers have Grace.Finish. Whatever exceeds its time is killed, and that is logged as an
-// error. Meanwhile, SIGUSR1 and SIGUSR2 are forwarded.
+// If it exits with 0 unasked, its leftovers have Grace.Finish, unless Grace.SkipIdle applies. Whatever exceeds its time is killed,
+// and that is logged as an error. Meanwhile, SIGUSR1 and SIGUSR2 are forwarded.
 //
 // If the command fails while nobody reads its output, that is a fault of this host, and every later
 // command would fail too. Run then shuts the wrapper down before it returns.
