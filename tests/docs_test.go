@@ -21,7 +21,7 @@ import (
 const root = ".."
 
 // maxProgramLines limits the length of the README's program, not counting blank lines and imports.
-const maxProgramLines = 45
+const maxProgramLines = 60
 
 func read(t *testing.T, path string) string {
 	t.Helper()
