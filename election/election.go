@@ -189,7 +189,7 @@ func (e *Election) leadWithPolicy(ctx context.Context, p lease.Policy, f func(co
 func (e *Election) leadOneTerm(ctx context.Context, t *Term, f func(context.Context, *Term) error) (done bool, err error) {
 	t.leadCtx = ctx
 	defer context.AfterFunc(ctx, t.timer.ExpectFinish)()
-	err = work.Run(ctx, t.Context(), func(ctx context.Context) error { return t.callGuarded(ctx, f) })
+	err = work.Run(e.host.Work.Own(ctx), t.Context(), func(ctx context.Context) error { return t.callGuarded(ctx, f) })
 	// Valid checks the clock, so it notices an expired lease even if no timer has fired yet.
 	cause := context.Cause(t.Context())
 	held := ctx.Err() == nil && cause == nil && (e.cfg.HoldOnSuspend || t.Valid())

@@ -70,11 +70,30 @@ func (e *Election) announceFollower(ctx context.Context, id string, recheck wake
 	return func() {
 		cancel()
 		wg.Wait()
-		if e.host.Session.Leaving().Err() == nil && e.host.Control.IsConnected() { // otherwise the lease tells that it has gone
-			w.record.Stopped = true
-			w.refresh(context.WithoutCancel(ctx))
-		}
+		w.announceStop(context.WithoutCancel(ctx))
 	}
+}
+
+// announceStop stores that the process no longer follows the schedule. After a failure it retries in
+// the background, because the record counts for as long as the node keeps its lease.
+func (w *followerWriter) announceStop(ctx context.Context) {
+	session := w.e.host.Session
+	leaving := session.Leaving()
+	if leaving.Err() != nil { // the lease tells that it has gone
+		return
+	}
+
+	w.record.Stopped = true
+	if w.e.host.Control.IsConnected() && w.refresh(ctx) {
+		return
+	}
+	session.Go(func(context.Context) {
+		for pause.For(leaving, followerRetryDelay) == nil {
+			if w.refresh(leaving) {
+				return
+			}
+		}
+	})
 }
 
 // run rewrites the record before it expires, and at once when the node has regained its lease. stored says whether the
@@ -134,8 +153,11 @@ func (w *followerWriter) write(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	old, ok := electionrecord.ParseFollower(previous)
+	if w.record.Stopped && !old.Since.Equal(w.record.Since) {
+		return nil // the record was never stored, or a later call of Each has replaced it
+	}
 	if w.record.Since.IsZero() {
-		old, ok := electionrecord.ParseFollower(previous)
 		w.record.Changed = ok && old.Schedule != w.record.Schedule
 		w.record.Since, err = bucket.Clock(ctx)
 		if err != nil {

@@ -358,7 +358,8 @@ var errInterrupted = errors.New("election: job interrupted")
 func (t *Term) finishRun(ctx context.Context, result error) (Run, error) {
 	run := t.Run()
 	run.AskedToStop = result == nil && cmp.Or(ctx.Err(), t.ctx.Err()) != nil
-	if result == nil || t.stopCause(ctx) == nil || t.canceled() {
+	interrupted := result != nil && (t.stopCause(ctx) != nil || t.e.refusedByDrain(result))
+	if !interrupted || t.canceled() {
 		ctx, cancel := t.resultContext(ctx)
 		defer cancel()
 		return t.End(ctx, run, result)
@@ -372,6 +373,11 @@ func (t *Term) finishRun(ctx context.Context, result error) (Run, error) {
 		}
 	}
 	return run, errInterrupted
+}
+
+// refusedByDrain reports whether a job has failed with err because its own node is draining.
+func (e *Election) refusedByDrain(err error) bool {
+	return e.host.Work.Draining() && errors.Is(err, fabric.ErrDraining)
 }
 
 // stopCause returns why the work under ctx must stop, or nil. It checks the clock, because the process may

@@ -134,6 +134,10 @@ func (e *Election) runIfDue(
 		}
 		result := f(ctx, t, firstNonZero(run.Due, run.Began))
 		if run, err = t.finishRun(ctx, result); err == errInterrupted {
+			if e.refusedByDrain(result) { // it would fail again here
+				next = time.Now().Add(notBegunCooldown)
+				return nil
+			}
 			return fmt.Errorf("job interrupted: %v", result) // not wrapped, so that Each does not mistake f's error for its own
 		}
 		if err == nil && !run.RetryAt.IsZero() {

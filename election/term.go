@@ -36,7 +36,7 @@ type Term struct {
 }
 
 func newTerm(e *Election, router *signalRouter, g *lease.Grant) *Term {
-	t := &Term{e: e, grant: g, scope: work.New(context.WithoutCancel(g.Context()))}
+	t := &Term{e: e, grant: g, scope: work.New(e.host.Work.Own(context.WithoutCancel(g.Context())))}
 	t.ctx, t.cancel = t.scope.Context(), t.scope.Finish
 	t.timer = e.host.Watchdog.Start(t.ctx, work.ID{Kind: work.Election, Name: e.cfg.Name}, work.Limits{Grace: e.cfg.Grace})
 	ended := e.host.Session.Enter() // makes Leave wait until the term's context is canceled

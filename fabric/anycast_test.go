@@ -319,7 +319,7 @@ func TestServeDrained(t *testing.T) {
 	}
 	<-begun
 	natstest.Eventually(t, "three requests", func() bool { return b.Stats().Received >= 3 })
-	drained := natstest.Go(func() error { return b.transport.drain(ctx) })
+	drained := natstest.Go(func() error { return drainTransport(ctx, b.transport) })
 	sub := b.transport.services.all()[0].subscriptions()[0]
 	natstest.Eventually(t, "the drain to begin", func() bool { return !sub.IsValid() || sub.IsDraining() })
 	natstest.Flush(t, b.transport.nc) // the server knows

@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/call"
 	"github.com/natsfabric/natsfabric/internal/conn"
-	"github.com/natsfabric/natsfabric/internal/work"
 )
 
 // Drain is a graceful [Node.Leave]: it finishes the work in flight first, as far as ctx allows. It takes
@@ -24,8 +22,10 @@ import (
 //  5. It waits until the messages that have arrived are received and handled, and the incoming streams are
 //     closed. A Durable message is handled when [Message.Done] has been called.
 //  6. It waits for the running functions of Locker.Do and handlers of consumer groups, until
-//     [Config].FinishTimeout has passed since step 1. New calls of Do no longer get their locks.
-//  7. It leaves. That cancels the work that still runs, including the functions of Lead, and waits for it.
+//     [Config].FinishTimeout has passed since step 1. Calls of Do from outside the node's work no
+//     longer get their locks.
+//  7. It cancels the work that still runs, including the functions of Lead, and waits for it.
+//  8. It repeats step 3 for what that work has sent, and leaves.
 //
 // Drain does not end byte streams, because it cannot know whether an idle stream is finished. It waits for every
 // open stream in both directions, so close them first, or cancel the contexts of the outgoing ones. For HTTP over
@@ -33,7 +33,7 @@ import (
 // ctx ends are aborted.
 //
 // A running handler of Handle or Serve can still send until it returns, so a pipeline stage can pass on its
-// last results. So can the work of step 6, until its time is up. Each must use the context that it was
+// last results. So can any work whose [Held] context is live. Each must use the context that it was
 // given, or one derived from it. A program that uses Receive can only reply during a drain.
 //
 // If ctx ends first, Drain still leaves, within seconds. The error then wraps a [*DrainError] that counts
@@ -63,8 +63,19 @@ func (n *Node) Drain(ctx context.Context) error {
 		timeout = min(timeout, time.Until(deadline)/2)
 	}
 	n.transport.draining.work.BeginDrain(time.Now().Add(timeout))
-	lost := n.transport.drain(ctx)
-	return errors.Join(lost, n.Leave(ctx)) // even if ctx has ended, because the PID must be released
+
+	var lost DrainError
+	n.transport.drain(ctx, &lost)
+	// Leave even if ctx has ended, because the PID must be released.
+	err := n.leave(ctx, func(ctx context.Context) { n.transport.flushLateSends(ctx, &lost) })
+	if lost.Err == nil {
+		return err
+	}
+
+	if n.cfg.OnUndeliverable == nil { // add those that no Flush has reported
+		lost.Undeliverable += int(n.transport.outcomes.bounces.count.Load() - n.transport.outcomes.bounces.reported.Load())
+	}
+	return errors.Join(&lost, err)
 }
 
 // A DrainError counts the work that [Node.Drain] could not finish.
@@ -106,15 +117,6 @@ var errNobodyReceives = errors.New("nothing is receiving messages: keep Handle o
 // errHandlersInterrupted is reported by a drain that made handlers fail.
 var errHandlersInterrupted = errors.New("handlers could not finish their messages")
 
-// A workerState records whether one worker of Handle or Serve is running its handler. It is a value in the
-// handler's context.
-type workerState struct {
-	owner *drainState
-	busy  atomic.Bool // the handler is running
-}
-
-type workerKey struct{}
-
 const (
 	// nextReceiverTimeout is how long a drain waits for a new receiver after the last one was canceled.
 	nextReceiverTimeout = 100 * time.Millisecond
@@ -125,77 +127,23 @@ const (
 	drainLogDelay = 10 * time.Second
 )
 
-// drainState records whether a node is draining, and counts the calls that Drain must wait for.
-type drainState struct {
-	*transportEnv
-
-	started     atomic.Bool  // new sends are rejected
-	calls       atomic.Int64 // running calls that wait for other processes: see beginCall
-	interrupted atomic.Int64 // messages whose handlers failed because of the drain
-	work        work.Tracker
-}
-
-// checkCanSend returns the reason why nothing can be sent, or nil.
-func (d *drainState) checkCanSend(ctx context.Context) error {
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	switch {
-	case d.scope.Stopped():
-		return ErrClosed
-	case d.started.Load() && !d.inHandler(ctx) && !d.work.Awaits(ctx):
-		return ErrDraining
-	}
-	return nil
-}
-
-// beginCall registers a call that waits for other processes, so that a drain waits for it. If it returns
-// nil, the caller must call endCall.
-func (d *drainState) beginCall(ctx context.Context) error {
-	d.calls.Add(1) // count first, so that either this call sees the drain, or the drain sees this call
-	err := d.checkCanSend(ctx)
-	if err != nil {
-		d.calls.Add(-1)
-	}
-	return err
-}
-
-// endCall ends a call that beginCall has registered.
-func (d *drainState) endCall() { d.calls.Add(-1) }
-
-// inHandler reports whether ctx belongs to a running handler of this node, which may send during a drain.
-func (d *drainState) inHandler(ctx context.Context) bool {
-	e, _ := ctx.Value(workerKey{}).(*workerState)
-	return e != nil && e.owner == d && e.busy.Load()
-}
-
-// countInterrupted counts m as lost if its handler failed with err because of the drain, and its sender
-// does not learn that.
-func (d *drainState) countInterrupted(m *Message, err error) {
-	if err != nil && d.started.Load() && m.replyState() == nil &&
-		(errors.Is(err, ErrDraining) || errors.Is(err, ErrClosed) || errors.Is(err, context.Canceled)) {
-		d.interrupted.Add(1)
-	}
-}
-
-// drain waits until nothing is in flight, or returns a DrainError.
-func (tp *transport) drain(ctx context.Context) error {
-	var lost DrainError
+// drain waits until nothing is in flight, or records in lost what is left.
+func (tp *transport) drain(ctx context.Context, lost *DrainError) {
 	var err error
 	if tp.draining.started.Swap(true) { // another call is draining and will report any loss, so wait for it
 		select {
 		case <-tp.scope.Done:
-			return nil
+			return
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		}
 	}
 	defer time.AfterFunc(drainLogDelay, tp.logDrainState).Stop()
 	if err == nil {
-		err = tp.poll(ctx, func() bool { return tp.inflight() == 0 })
+		err = tp.poll(ctx, tp.onlyLateSendsInFlight)
 	}
 	if err == nil {
-		err = tp.flushAll(ctx, &lost)
+		err = tp.flushAll(ctx, lost)
 	}
 	if err == nil && tp.mailbox != nil {
 		err = tp.mailbox.Stop(ctx)
@@ -205,36 +153,79 @@ func (tp *transport) drain(ctx context.Context) error {
 	}
 	if err == nil {
 		tp.inbound.inbox.acceptAllMail() // otherwise awaitHandled could not see that nothing receives the mail
-		err = tp.awaitHandled(ctx, &lost)
+		err = tp.awaitHandled(ctx, lost)
 	}
 	if err == nil {
 		tp.draining.work.Close()
 		err = tp.poll(ctx, tp.draining.work.Finished)
 	}
 	if err == nil {
-		err = tp.flushAll(ctx, &lost) // what handlers have sent on links, such as large replies, must arrive too
+		err = tp.flushAll(ctx, lost) // what handlers have sent on links, such as large replies, must arrive too
 	}
 	if err == nil && tp.draining.interrupted.Load() > 0 {
 		lost.Err = joinErrors(lost.Err, errHandlersInterrupted)
 	}
-	if err == nil && lost.Err == nil {
-		return nil
+	if err != nil || lost.Err != nil {
+		tp.countLost(err, lost)
 	}
-	lost.Err = joinErrors(err, lost.Err)
-	if out, in := tp.outgoingStreams(), tp.links.intake.OpenStreams(); err != nil && out+in > 0 {
-		lost.Err = joinErrors(lost.Err, fmt.Errorf("%d outgoing and %d incoming streams were still open: close them before Drain", out, in))
+}
+
+// flushLateSends waits for what the node's work has sent during the drain, or adds it to lost.
+func (tp *transport) flushLateSends(ctx context.Context, lost *DrainError) {
+	tp.awaitPublished(ctx)
+	if !tp.draining.workSent.Load() {
+		return
 	}
-	if tp.out.Unflushed() {
+
+	var err error
+	if lost.Err == nil { // otherwise drain has already given up on streams or the inbox
+		err = tp.poll(ctx, func() bool { return tp.inflight() == 0 })
+		if err == nil {
+			err = tp.awaitHandled(ctx, lost) // the work may have sent to its own node
+		}
+	}
+	if err == nil {
+		err = tp.flushAll(ctx, lost)
+	}
+	if err != nil || lost.Err != nil {
+		tp.countLost(err, lost)
+	}
+}
+
+// countLost records in lost what is still in flight. err is why the wait has ended early, or nil.
+// A second call never lowers a count, because canceled work is no longer in flight, but is lost.
+func (tp *transport) countLost(err error, lost *DrainError) {
+	if err != nil && !errors.Is(lost.Err, err) {
+		lost.Err = joinErrors(err, lost.Err)
+		if out, in := tp.outgoingStreams(), tp.links.intake.OpenStreams(); out+in > 0 {
+			lost.Err = joinErrors(lost.Err, fmt.Errorf("%d outgoing and %d incoming streams were still open: close them before Drain", out, in))
+		}
+	}
+	if tp.out.Unflushed() && !errors.Is(lost.Err, errUnflushed) {
 		lost.Err = joinErrors(lost.Err, errUnflushed)
 	}
-	if tp.cfg.onUndeliverable == nil { // add those that no Flush has reported
-		lost.Undeliverable += int(tp.outcomes.bounces.count.Load() - tp.outcomes.bounces.reported.Load())
-	}
-	lost.Unsent, lost.Unhandled, lost.Unacknowledged = tp.out.Buffered(), tp.unhandled()+int(tp.draining.interrupted.Load()), tp.inflight()
+
+	unacknowledged := tp.inflight()
 	for _, l := range tp.out.Links() {
-		lost.Unacknowledged += l.Unacknowledged() // excludes requests, which were counted as calls
+		unacknowledged += l.Unacknowledged() // excludes requests, which were counted as calls
 	}
-	return &lost
+	lost.Unacknowledged = max(lost.Unacknowledged, unacknowledged)
+	lost.Unsent = max(lost.Unsent, tp.out.Buffered())
+	lost.Unhandled = max(lost.Unhandled, tp.unhandled()+int(tp.draining.interrupted.Load()))
+}
+
+// onlyLateSendsInFlight reports whether all other calls have returned, and all other outgoing
+// streams are closed.
+func (tp *transport) onlyLateSendsInFlight() bool {
+	if tp.draining.calls.Load() > 0 {
+		return false
+	}
+	for _, l := range tp.out.Links() {
+		if _, late := tp.draining.lateStreams.Load(l); l.IsStream() && !late {
+			return false
+		}
+	}
+	return true
 }
 
 // logDrainState logs what a drain is waiting for.

@@ -130,7 +130,7 @@ func TestDrainAwaitsServices(t *testing.T) {
 			answered <- err
 		}()
 		synctest.Wait()
-		go func() { drained <- b.transport.drain(ctx) }()
+		go func() { drained <- drainTransport(ctx, b.transport) }()
 		time.Sleep(time.Second) // in fake time
 		select {
 		case err := <-drained:
@@ -167,4 +167,14 @@ func TestBreakWhileSubscribing(t *testing.T) {
 			t.Errorf("the drain ends with %v", err)
 		}
 	})
+}
+
+// drainTransport is Drain without leaving.
+func drainTransport(ctx context.Context, tp *transport) error {
+	var lost DrainError
+	tp.drain(ctx, &lost)
+	if lost.Err == nil {
+		return nil
+	}
+	return &lost
 }

@@ -15,6 +15,9 @@ import (
 // can start, even if the work was already finishing. So loop on ctx, and do each unit of work under Held(ctx). Don't
 // use [context.WithoutCancel] for that, because it also hides the loss of the lease.
 //
+// While the result is live, the work may send messages and take locks with it, even if its node is
+// draining or leaving.
+//
 // ctx is one of the following, or is derived from one. For any other context, Held returns ctx.
 //   - In package election, the context of the function of Lead, Once, Each or RunNow, or that of a Term.
 //   - In package lock, the context of the function of Do, or that of a Lock.

@@ -57,10 +57,11 @@ func (out *outbound) request(ctx context.Context, m *Message) (*Message, error) 
 
 // roundTrip sends the request m to d, and returns the reply.
 func (out *outbound) roundTrip(ctx context.Context, d *publish.Dest, m *Message) (*Message, error) {
-	if err := out.draining.beginCall(ctx); err != nil {
+	late, err := out.draining.beginCall(ctx)
+	if err != nil {
 		return nil, err
 	}
-	defer out.draining.endCall()
+	defer out.draining.endCall(late)
 	began := time.Now()
 	if err := cmp.Or(wire.CheckHeader(m.Header), wire.CheckType(m.Type)); err != nil {
 		return nil, err

@@ -74,7 +74,7 @@ type outbound struct {
 
 // dest returns the destination for to, or an error if nothing can be sent.
 func (out *outbound) dest(ctx context.Context, to PID) (*publish.Dest, error) {
-	if err := out.draining.checkCanSend(ctx); err != nil {
+	if err := out.draining.checkCanSendTo(ctx, to); err != nil {
 		return nil, err
 	}
 	return out.out.To(string(to))
@@ -141,10 +141,11 @@ func (out *outbound) sendInMode(ctx context.Context, d *publish.Dest, m *Message
 	case m.Topic != "", mode == Fast && (out.out.FitsOnePart(len(o.Data)) || PID(d.PID) == out.cfg.pid):
 		return out.post(d, &o)
 	}
-	if err := out.draining.beginCall(ctx); err != nil {
+	late, err := out.draining.beginCall(ctx)
+	if err != nil {
 		return err
 	}
-	defer out.draining.endCall()
+	defer out.draining.endCall(late)
 	switch {
 	case mode == Acked:
 		return out.postAcked(ctx, d, m.Ack, &o)

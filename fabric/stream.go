@@ -65,11 +65,12 @@ type InStream struct {
 // being read never blocks another one.
 func (n *Node) OpenStream(ctx context.Context, to PID, name string, size int64) (*OutStream, error) {
 	tp := n.transport
-	if err := tp.draining.beginCall(ctx); err != nil { // a drain that begins now waits for the stream
+	late, err := tp.draining.beginCall(ctx) // a drain that begins now waits for the stream
+	if err != nil {
 		return nil, fmt.Errorf("stream to %s: %w", to, err)
 	}
-	defer tp.draining.endCall()
-	_, err := tp.out.To(string(to))
+	defer tp.draining.endCall(late)
+	_, err = tp.out.To(string(to))
 	switch {
 	case err != nil:
 	case to == Everyone:
@@ -88,6 +89,9 @@ func (n *Node) OpenStream(ctx context.Context, to PID, name string, size int64) 
 	l, err := tp.out.OpenStream(string(to), append(binary.AppendUvarint(nil, uint64(size+1)), name...), n.streamIncarnation())
 	if err != nil {
 		return nil, fmt.Errorf("stream to %s: %w", to, err)
+	}
+	if late {
+		tp.draining.lateStreams.Store(l, true)
 	}
 	return &OutStream{ctx: ctx, stop: context.AfterFunc(ctx, l.Abandon), out: tp.out, l: l}, nil
 }

@@ -253,7 +253,7 @@ func TestStreamOpenedWhileDraining(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond)
 	}
-	drained := natstest.Go(func() error { return a.transport.drain(ctx) })
+	drained := natstest.Go(func() error { return drainTransport(ctx, a.transport) })
 	close(looks)
 	out := <-opened
 	select {

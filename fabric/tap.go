@@ -87,7 +87,7 @@ func (n *Node) tap(ctx context.Context, classes []string, yield func(Traffic, er
 	if len(classes) == 0 {
 		classes = []string{"b", "g", "kv"}
 	}
-	if err := tp.draining.checkCanSend(ctx); err != nil {
+	if err := tp.draining.checkCanStart(ctx); err != nil {
 		return err
 	}
 	ch := make(chan *nats.Msg, tapCap)

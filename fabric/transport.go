@@ -225,7 +225,7 @@ func (tp *transport) checkCanSubscribe(ctx context.Context) error {
 	case tp.inbound.off:
 		return &ConfigError{"Inbox.Off", "the node has no inbox, so it cannot receive messages"}
 	}
-	return tp.draining.checkCanSend(ctx)
+	return tp.draining.checkCanStart(ctx)
 }
 
 // confirmSubscription waits until the server has processed the subscription to subject, and returns an

@@ -28,12 +28,17 @@ type Lock struct {
 // newLock returns the lock for a request that has the slot in the record with the revision token.
 func newLock(r *request, hold *lease.Hold, token uint64, slot int) *Lock {
 	l := &Lock{request: r, hold: hold, token: token, slot: slot, acquired: time.Now()}
-	l.scope = work.New(r.values)
+	l.scope = work.New(r.worker.host.Work.Own(r.values))
 	l.ctx, l.cancel = l.scope.Context(), l.scope.Stop
 	l.timer = r.worker.host.Watchdog.Start(l.ctx, work.ID{Kind: work.Lock, Name: r.name}, work.Limits{Grace: r.cfg.Grace})
 	leased, leaving := hold.Context(r.cfg.Grace), r.worker.session.Leaving()
 	stopLease := context.AfterFunc(leased, func() { l.cancel(endCause(context.Cause(leased))) })
-	stopLeave := context.AfterFunc(leaving, func() {
+
+	unwanted := leaving
+	if leaving.Err() != nil && r.worker.host.Work.Holds(r.values) { // the lock lasts while that work finishes
+		unwanted = work.Held(r.values)
+	}
+	stopLeave := context.AfterFunc(unwanted, func() {
 		cause := endCause(context.Cause(leaving))
 		l.scope.Finish(cause)
 		if !r.scoped { // nothing guarantees that Release is called, so Leave waits only for the grace

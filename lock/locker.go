@@ -61,6 +61,8 @@ func New(node *fabric.Node, cfg Config) (*Locker, error) {
 // Acquire waits until this call holds the lock name. ctx limits only the wait. The caller must call [Lock.Release],
 // even if the lock is lost, because nobody else gets the lock while this node is alive.
 //
+// A node that is leaving gives locks only to its own work that is still finishing: see [fabric.Held].
+//
 // While NATS is unavailable, Acquire keeps waiting. The error wraps the cause of ctx, the reason why the node has ended
 // (such as [fabric.ErrClosed]), [ErrName], [fabric.ErrPermission] or [fabric.ErrForeignRecord], or it reports that the
 // bucket is full.
@@ -107,17 +109,9 @@ func (l *Locker) acquire(ctx context.Context, r *request) (*Lock, error) {
 	if err == nil {
 		r.values = context.WithoutCancel(ctx)
 		m.submit(r)
-		select {
-		case <-r.answered:
-			if r.lock != nil {
-				r.countWait(&m.session.LockWaits.Acquired)
-				return r.lock, nil
-			}
-			err = r.err
-		case <-ctx.Done():
-			err = context.Cause(ctx)
-		case <-m.session.Leaving().Done():
-			err = m.closedError()
+		if err = r.await(ctx); err == nil {
+			r.countWait(&m.session.LockWaits.Acquired)
+			return r.lock, nil
 		}
 		r.withdraw()
 		r.countWait(&m.session.LockWaits.GivenUp)

@@ -3,11 +3,13 @@ package lock
 import (
 	"container/list"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/lockrecord"
 	"github.com/natsfabric/natsfabric/internal/registry"
+	"github.com/natsfabric/natsfabric/internal/work"
 )
 
 // backlogWakeDelay is how long a worker may ignore a request that joins a backlog. On a busy lock, the next release
@@ -55,6 +57,35 @@ func (r *request) fail(err error) {
 		r.err = err
 		close(r.answered)
 	}
+}
+
+// mayOutlastLeave reports whether the request comes from work that the node's Leave waits for, and
+// that may need the lock in order to finish.
+func (r *request) mayOutlastLeave() bool {
+	return r.worker.host.Work.Holds(r.values) && r.worker.session.AwaitsWork()
+}
+
+// await waits for the answer to a submitted request. If it returns nil, r.lock is set.
+func (r *request) await(ctx context.Context) error {
+	select {
+	case <-r.answered:
+		return r.err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-r.worker.session.Leaving().Done():
+	}
+
+	if r.mayOutlastLeave() {
+		select {
+		case <-r.answered:
+			return r.err
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", r.worker.closedError(), context.Cause(ctx))
+		case <-work.Held(ctx).Done():
+		case <-r.worker.node.Context().Done():
+		}
+	}
+	return r.worker.closedError()
 }
 
 // countWait adds the time since the request was made to total, unless the request never waits.

@@ -328,8 +328,8 @@ func (w *worker) grant(ctx context.Context, hold *lease.Hold, self lockrecord.Ow
 		if err := w.bucket.CheckRevision(ctx, w.record.First); err != nil {
 			return err
 		}
-		if w.session.Leaving().Err() != nil {
-			return nil // the callers are about to withdraw
+		if w.session.Leaving().Err() != nil && !r.mayOutlastLeave() {
+			continue // its caller is about to withdraw
 		}
 		if !hold.Valid(r.cfg.Grace) {
 			return lease.ErrLost // retry, until the lease is renewed or has ended

@@ -32,6 +32,8 @@ func TestCallbackContract(t *testing.T) {
 		{"Leave gives up", (*callbackCell).checkLeaveGivesUp, nil},
 		{"Drain cancels in the end", (*callbackCell).checkDrainCancels, nil},
 		{"Drain lets it finish", (*callbackCell).checkDrainWaits, func(col callbackColumn) bool { return col.drainWaits }},
+		{"sends and locks during Leave", func(c *callbackCell) { c.checkMayUseNode(c.a.Leave) }, awaited},
+		{"sends and locks during Drain", func(c *callbackCell) { c.checkMayUseNode(c.a.Drain) }, awaited},
 		{"lost while running", (*callbackCell).checkLoss, nil},
 		{"lost after a signal", func(c *callbackCell) { c.signal(); c.checkLoss() }, nil},
 		{"lost during a move", func(c *callbackCell) { c.move(); c.checkLoss() }, movable},

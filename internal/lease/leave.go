@@ -95,13 +95,18 @@ func (s *Session) releaseContext() (context.Context, context.CancelFunc) {
 	return ctx, func() { stop(); cancel() }
 }
 
+// FinishWork is the first step of Leave: it asks all work to finish, and waits for it.
+func (s *Session) FinishWork(ctx context.Context) error {
+	s.beginLeaving(ErrLeft)
+	return s.work.wait(ctx)
+}
+
 // Leave ends all grants of the session, and waits for the work under them and for the grace of unreleased
 // grants. It then writes that the PID is free, retrying for at most one lease. If ctx ends before the work
 // has stopped, Leave writes nothing and lets the lease expire. Leave returns when all goroutines of the
 // session have exited. A second call waits for the first.
 func (s *Session) Leave(ctx context.Context) error {
-	s.beginLeaving(ErrLeft)
-	err := s.work.wait(ctx)
+	err := s.FinishWork(ctx)
 	st := s.state.Get()
 	s.fail(ErrLeft) // before the record is sent, so that no validity check succeeds after that
 	s.stopGoroutines()
@@ -149,6 +154,9 @@ type workGroup struct {
 	mu   sync.Mutex // guards the fields below
 	n    int
 	idle chan struct{} // closed when n falls to 0
+
+	awaited  bool // wait was called
+	finished bool // n has been 0 since then, so later work may not be waited for
 }
 
 // Enter registers work under the session. Leave waits until the caller has called exit.
@@ -165,14 +173,28 @@ func (s *Session) Enter() (exit func()) {
 		defer w.mu.Unlock()
 		w.n--
 		if w.n == 0 {
+			w.finished = w.awaited
 			close(w.idle)
 		}
 	})
 }
 
+// AwaitsWork reports whether the session will keep its lease for all work that has called Enter
+// so far, even if it has begun to leave.
+func (s *Session) AwaitsWork() bool {
+	if cause := context.Cause(s.leaving); cause != nil && !errors.Is(cause, ErrLeft) {
+		return false
+	}
+	s.work.mu.Lock()
+	defer s.work.mu.Unlock()
+	return !s.work.finished
+}
+
 func (w *workGroup) wait(ctx context.Context) error {
 	w.mu.Lock()
 	idle, n := w.idle, w.n
+	w.awaited = true
+	w.finished = w.finished || n == 0
 	w.mu.Unlock()
 	if n == 0 {
 		return nil

@@ -34,17 +34,32 @@ func (t *Tracker) Begin(ctx context.Context) (_ context.Context, end func(), ok 
 	outer, _ := ctx.Value(taskKey{}).(*task)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.closed && !t.isRunning(outer) {
+	if t.closed && !t.isRunning(outer) && !t.Holds(ctx) {
 		return ctx, nil, false
 	}
 	t.running++
 	k := &task{tracker: t}
-	return context.WithValue(ctx, taskKey{}, k), func() {
+	return context.WithValue(t.Own(ctx), taskKey{}, k), func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.running--
 		k.ended = true
 	}, true
+}
+
+type ownerKey struct{ tracker *Tracker }
+
+// Own marks ctx as belonging to work under the lease of this Tracker's node. Unlike Begin, it is
+// for work of any kind.
+func (t *Tracker) Own(ctx context.Context) context.Context {
+	return context.WithValue(ctx, ownerKey{t}, true)
+}
+
+// Holds reports whether ctx belongs to work of this node that has not been told to stop. Such work
+// may send and take locks while the node drains or leaves, because the node waits for it.
+func (t *Tracker) Holds(ctx context.Context) bool {
+	held := heldIn(ctx)
+	return held != nil && held.Err() == nil && ctx.Value(ownerKey{t}) != nil
 }
 
 // isRunning reports whether k, which may be nil, is running work of this Tracker. The caller holds t.mu.
@@ -63,11 +78,18 @@ func (t *Tracker) Close() {
 	t.closed = true
 }
 
+// Closed reports whether Close was called.
+func (t *Tracker) Closed() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.closed
+}
+
 // Finished reports whether no work runs, or the deadline has passed.
 func (t *Tracker) Finished() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.running == 0 || t.overdue()
+	return t.running == 0 || t.TimedOut()
 }
 
 // Awaits reports whether ctx belongs to running work that still has time to finish.
@@ -75,10 +97,11 @@ func (t *Tracker) Awaits(ctx context.Context) bool {
 	k, _ := ctx.Value(taskKey{}).(*task)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.isRunning(k) && !t.overdue()
+	return t.isRunning(k) && !t.TimedOut()
 }
 
-func (t *Tracker) overdue() bool {
+// TimedOut reports whether the deadline of BeginDrain has passed.
+func (t *Tracker) TimedOut() bool {
 	deadline := t.deadline.Load()
 	return deadline != nil && !time.Now().Before(*deadline)
 }

@@ -66,7 +66,8 @@ func (b *bridge) runGroup(ctx, work context.Context, active *activeRole, cfg bal
 	return err
 }
 
-// leaveGroup retries leaving the group until that succeeds, or fails while the program holds no index.
+// leaveGroup leaves the group. It waits for as long as the program holds an index, and then for
+// --timeout at most.
 func (b *bridge) leaveGroup(active *activeRole) {
 	for {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(b.commandCtx), b.app.Opts.Timeout)
@@ -76,7 +77,7 @@ func (b *bridge) leaveGroup(active *activeRole) {
 		_, holds := b.grants.timeLeft(active.role)
 		b.mu.Unlock()
 		if err != nil && !holds {
-			b.app.Log.Warn("could not leave the group; the other members will notice when the lease expires", "group", active.name, "err", err)
+			b.app.Log.Warn("could not leave the group yet; retrying in the background", "group", active.name, "err", err)
 		}
 		if err == nil || !holds {
 			return
