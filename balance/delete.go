@@ -14,6 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/memberrecord"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -27,7 +28,9 @@ import (
 //
 // node must not be passive. It needs [fabric.RoleCandidate], and [fabric.RoleAdmin] if a member of the group was ever
 // evicted. If Delete fails halfway, call it again.
-func Delete(ctx context.Context, node *fabric.Node, group string) error {
+func Delete(ctx context.Context, node *fabric.Node, group string) (err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	session := inside.Host(node).Session
 	for attempt := 0; ; attempt++ {
 		if err := CheckDelete(ctx, node, group); err != nil {
@@ -57,7 +60,9 @@ func Delete(ctx context.Context, node *fabric.Node, group string) error {
 
 // CheckDelete returns the error with which [Delete] would refuse to delete the group now, or nil. It changes nothing, and
 // node may be passive.
-func CheckDelete(ctx context.Context, node *fabric.Node, group string) error {
+func CheckDelete(ctx context.Context, node *fabric.Node, group string) (err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	if err := checkGroup(group); err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/memberrecord"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
@@ -67,12 +68,16 @@ func (t *memberTracker) markEvicted(m *roster.Member, w memberrecord.Record, vie
 //
 // node need not be in the group, and may be passive. If pid is not in the group, the error wraps
 // [ErrNoMember].
-func Evict(ctx context.Context, node *fabric.Node, group string, pid fabric.PID, progress func(left int)) error {
+func Evict(ctx context.Context, node *fabric.Node, group string, pid fabric.PID, progress func(left int)) (err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	return setEvicted(ctx, node, group, pid, true, progress)
 }
 
 // Restore undoes [Evict]. It returns when the group's view no longer shows the member as evicted.
-func Restore(ctx context.Context, node *fabric.Node, group string, pid fabric.PID) error {
+func Restore(ctx context.Context, node *fabric.Node, group string, pid fabric.PID) (err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	return setEvicted(ctx, node, group, pid, false, nil)
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/outage"
 )
 
 // Leave gives up the member's indices. Share has First -1 and Context is canceled at once. Leave
@@ -15,14 +16,16 @@ import (
 // ctx limits only the wait. If it ends first, Leave returns an error, and the node finishes these
 // steps in the background. Call Leave again to wait for that. After it has returned nil, further
 // calls do nothing. A callback must neither call Leave ([ErrInCallback]) nor wait for it.
-func (g *Group) Leave(ctx context.Context) error {
+func (g *Group) Leave(ctx context.Context) (err error) {
+	defer g.outage.Begin(ctx, outage.PossibleEffect).Explain(&err)
+
 	if g.inCallback() {
 		return ErrInCallback
 	}
 
-	err := g.shutdown(ctx, ErrClosed)
+	err = g.shutdown(ctx, ErrClosed)
 	if err != nil && g.member != nil {
-		g.member.leaveInBackground()
+		g.member.leaveInBackground(func(ctx context.Context) error { return g.shutdown(ctx, ErrClosed) })
 	}
 	return err
 }
@@ -53,16 +56,16 @@ func (g *Group) withdraw(ctx context.Context) error {
 	return nil
 }
 
-// leaveInBackground continues a Leave whose caller has stopped waiting. Otherwise the member would
+// leaveInBackground repeats leave after its caller has stopped waiting. Otherwise the member would
 // keep its share for as long as the node renews its lease. The goroutine ends with the node.
-func (m *member) leaveInBackground() {
+func (m *member) leaveInBackground(leave func(context.Context) error) {
 	m.backgroundLeave.Do(func() {
 		leaves, done := backgroundLeaves(m.host.Session), make(chan struct{})
 		leaves.Store(m.cfg.Group, done)
 		go func() {
 			defer close(done)
 			defer leaves.CompareAndDelete(m.cfg.Group, done)
-			if err := m.group.shutdown(m.node.Context(), ErrClosed); err != nil {
+			if err := leave(m.node.Context()); err != nil {
 				m.cfg.Logger.Debug("could not leave the group", "group", m.cfg.Group, "err", err)
 			}
 		}()

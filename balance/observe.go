@@ -9,6 +9,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -19,9 +20,11 @@ import (
 // The result behaves like a passive member: its Share has the total and no index. Of cfg, only Group, Zone, OnChange and
 // Logger apply. A group that does not exist has no members until somebody joins it. The caller must call Leave, or close
 // the node.
-func Observe(ctx context.Context, node *fabric.Node, cfg Config) (*Group, error) {
+func Observe(ctx context.Context, node *fabric.Node, cfg Config) (_ *Group, err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	logger := cmp.Or(cfg.Logger, inside.Host(node).Logger)
-	cfg, err := Config{Group: cfg.Group, Zone: cfg.Zone, OnChange: cfg.OnChange, Logger: logger, Passive: true}.withDefaults()
+	cfg, err = Config{Group: cfg.Group, Zone: cfg.Zone, OnChange: cfg.OnChange, Logger: logger, Passive: true}.withDefaults()
 	if err != nil {
 		return nil, err
 	}
@@ -35,6 +38,7 @@ func Observe(ctx context.Context, node *fabric.Node, cfg Config) (*Group, error)
 	o := &observer{done: make(chan struct{})}
 	g := newGroup(ctx, cfg, o)
 	g.node, g.views = node, views
+	g.outage = inside.Host(node).Outage
 	go o.follow(g)
 	if err := g.start(ctx); err != nil {
 		<-o.done

@@ -12,6 +12,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -42,6 +43,7 @@ func (g *Group) Request(ctx context.Context, key string, data []byte) (*fabric.M
 	}
 	groupKey := g.cfg.Group + "/" + url.PathEscape(key)
 	began := time.Now()
+	unhandled := g.outage.Begin(ctx, outage.NoEffect)
 	for n := 0; ; n++ {
 		st := g.state.Load()
 		if st.ended != nil {
@@ -66,7 +68,9 @@ func (g *Group) Request(ctx context.Context, key string, data []byte) (*fabric.M
 		case <-ctx.Done():
 		}
 		if ctx.Err() != nil {
-			return nil, fmt.Errorf("request in %s: %w: %s: %w", g.cfg.Group, ErrNoOwner, why, context.Cause(ctx))
+			err := fmt.Errorf("request in %s: %w: %s: %w", g.cfg.Group, ErrNoOwner, why, context.Cause(ctx))
+			unhandled.Explain(&err)
+			return nil, err
 		}
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/placement"
 )
@@ -102,7 +104,7 @@ func (g *Group) loseShare() {
 }
 
 // errLeaseLost is the cause with which fabric.Held ends when the member may no longer work on its share.
-var errLeaseLost = fmt.Errorf("%w: lease lost", ErrNotHeld)
+var errLeaseLost = fmt.Errorf("%w: %w", ErrNotHeld, errdefs.Sentinel("lease lost", fabric.ErrLost))
 
 // stopWork ends the context that fabric.Held returns for the callbacks so far.
 func (g *Group) stopWork(cause error) {

@@ -9,6 +9,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/names"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -44,7 +45,9 @@ func (g *Group) PutWithToken(ctx context.Context, index int, token uint64, key s
 }
 
 // put stores value under the given token or, if that is nil, under whichever token the member has.
-func (g *Group) put(ctx context.Context, index int, token *uint64, key string, value []byte) error {
+func (g *Group) put(ctx context.Context, index int, token *uint64, key string, value []byte) (err error) {
+	defer g.outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	m := g.member
 	if g.strictReconciler() == nil {
 		return ErrNotStrict
@@ -93,7 +96,9 @@ func (g *Group) put(ctx context.Context, index int, token *uint64, key string, v
 // Get returns the value that any member last stored under key with Put, or nil if there is none. It never
 // returns a stale value, so a member can resume from the previous holder's checkpoint. To ensure that, Get
 // costs a write: it stores the value again with compare-and-set.
-func (g *Group) Get(ctx context.Context, key string) ([]byte, error) {
+func (g *Group) Get(ctx context.Context, key string) (_ []byte, err error) {
+	defer g.outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	m := g.member
 	if g.strictReconciler() == nil {
 		return nil, ErrNotStrict

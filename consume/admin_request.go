@@ -15,6 +15,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -42,7 +43,9 @@ var errReplaced = errors.New("a later request for this message asks for the oppo
 // If ctx has no deadline, it gives up after an outage of 30 s. The error then names the cause of the outage.
 //
 // node may be passive. Only the fields Group, Stream (optional) and JetStream of cfg are used.
-func SkipMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) error {
+func SkipMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) (err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	if err := submitRequest(ctx, node, cfg, seq, false); err != nil {
 		return fmt.Errorf("consume: skip %d in %s: %w", seq, cfg.Group, err)
 	}
@@ -62,7 +65,9 @@ func SkipMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64)
 // effect if the success was not stored yet. A group remembers about 32,000 skipped messages. It cannot
 // check a request for an older message, or for one from the time when release 0.3.0 or earlier ran the
 // group, and then always redelivers the message.
-func RetryMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) error {
+func RetryMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) (err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	if err := submitRequest(ctx, node, cfg, seq, true); err != nil {
 		return fmt.Errorf("consume: retry %d in %s: %w", seq, cfg.Group, err)
 	}

@@ -7,6 +7,8 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
+	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -17,6 +19,8 @@ import (
 //
 // The arguments, and the wait for JetStream, are those of [SkipMessage].
 func ListSkipped(ctx context.Context, node *fabric.Node, cfg Config) (seqs []uint64, err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	err = retryAdminStep(ctx, node, func() error {
 		progress, done, err := readProgressOfStream(ctx, node, cfg)
 		if err != nil {
@@ -39,6 +43,8 @@ func ListSkipped(ctx context.Context, node *fabric.Node, cfg Config) (seqs []uin
 // Up to 50 requests then remain with the group; call RetrySkipped again for the other messages. If the group has skipped
 // older messages that it no longer lists, RetrySkipped retries the listed ones, and the error then wraps [ErrUnlisted].
 func RetrySkipped(ctx context.Context, node *fabric.Node, cfg Config) (retried int, err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	var requests []consumerecord.Request
 	var unlistedUpTo uint64
 	err = retryAdminStep(ctx, node, func() error {

@@ -9,6 +9,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/outage"
 )
 
 // DismissWarnings ends the warnings of package status about messages that the group can never handle: those that the
@@ -21,7 +22,9 @@ import (
 // remains. The error wraps [ErrNoGroup] if there is no such group.
 //
 // node may be passive. Only the fields Group and Stream (optional) of cfg are used.
-func DismissWarnings(ctx context.Context, node *fabric.Node, cfg Config) (bool, error) {
+func DismissWarnings(ctx context.Context, node *fabric.Node, cfg Config) (_ bool, err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	dismissed, err := dismissWarnings(ctx, node, cfg)
 	if err != nil {
 		return false, fmt.Errorf("consume: dismiss the warnings of %s: %w", cfg.Group, err)

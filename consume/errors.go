@@ -4,6 +4,8 @@ import (
 	"errors"
 
 	"github.com/natsfabric/natsfabric/balance"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/names"
 )
 
@@ -24,7 +26,8 @@ var (
 	ErrNoGroup = errors.New("consume: no such group")
 	// ErrLost is the cause with which a handler's context is canceled if this member has not renewed its
 	// lease in time. Another member may have the partition.
-	ErrLost = errors.New("consume: partition lost")
+	// It matches [fabric.ErrLost].
+	ErrLost = errdefs.Sentinel("consume: partition lost", fabric.ErrLost)
 	// ErrCrashed is the reason for skipping a message that has crashed the processes which handled it. A
 	// handler that delegates to another process returns it, wrapped or not, if that process has crashed.
 	// This counts as a crash, so the message is skipped only if it ran alone.

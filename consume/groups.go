@@ -19,6 +19,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/names"
+	"github.com/natsfabric/natsfabric/internal/outage"
 )
 
 // A GroupInfo describes a consumer group.
@@ -44,6 +45,8 @@ type GroupInfo struct {
 // the fabric's bucket, and node may be passive. [ReadLag] tells how far a group is behind. ListGroups waits for
 // JetStream as [SkipMessage] does.
 func ListGroups(ctx context.Context, node *fabric.Node) (groups []GroupInfo, err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	err = retryAdminStep(ctx, node, func() (err error) {
 		groups, err = listGroups(ctx, node)
 		return err
@@ -119,7 +122,9 @@ func readGroup(ctx context.Context, node *fabric.Node, group string) (GroupInfo,
 // node must not be passive, and needs the permissions of [fabric.RoleAdmin], plus that to purge the output stream. Only the
 // fields Group, Stream (optional), Output and JetStream of cfg are used. Output is needed only for a group that release 0.3.0
 // or earlier has run, because those do not record it.
-func DeleteGroup(ctx context.Context, node *fabric.Node, cfg Config) error {
+func DeleteGroup(ctx context.Context, node *fabric.Node, cfg Config) (err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	if err := deleteGroup(ctx, node, cfg); err != nil {
 		return fmt.Errorf("consume: delete %s: %w", cfg.Group, err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
 
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -31,7 +32,7 @@ const (
 // After one of these errors, a reader continues with a new consumer.
 var (
 	errDeliveryGap  = errors.New("a delivery from the server is missing")
-	errDisconnected = errors.New("the connection was lost")
+	errDisconnected = errdefs.Sentinel("the connection was lost", nats.ErrDisconnected)
 	errNoHeartbeat  = errors.New("the server sends no heartbeats")
 	errConsumerGone = errors.New("the consumer or its server is gone")
 )

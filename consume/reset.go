@@ -12,6 +12,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/actionrecord"
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/outage"
 )
 
 // A Reset says what [ResetGroup] has done, or what it would do.
@@ -34,7 +35,9 @@ type Reset struct {
 
 // PlanReset returns what [ResetGroup] would do now, or the error with which it would refuse. It changes nothing, and node may
 // be passive. To carry out exactly this plan later, pass its Sequence to ResetGroup in Config.Start.
-func PlanReset(ctx context.Context, node *fabric.Node, cfg Config) (Reset, error) {
+func PlanReset(ctx context.Context, node *fabric.Node, cfg Config) (_ Reset, err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	plan, _, done, err := planReset(ctx, node, cfg)
 	if err != nil {
 		return Reset{}, fmt.Errorf("consume: reset %s: %w", cfg.Group, err)
@@ -55,7 +58,9 @@ func PlanReset(ctx context.Context, node *fabric.Node, cfg Config) (Reset, error
 // passive nor a guest, and needs the role candidate and the permissions of a member of the group. Only the fields Group, Start,
 // Stream (optional), Output and JetStream of cfg are used. Output is needed only for a group that release 0.3.0 or earlier has
 // run, because those do not record it.
-func ResetGroup(ctx context.Context, node *fabric.Node, cfg Config) (Reset, error) {
+func ResetGroup(ctx context.Context, node *fabric.Node, cfg Config) (_ Reset, err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	plan, progress, done, err := planReset(ctx, node, cfg)
 	if err == nil {
 		defer done()

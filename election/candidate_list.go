@@ -17,6 +17,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
 	"github.com/natsfabric/natsfabric/internal/names"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -64,7 +65,9 @@ func waitingSubject(node *fabric.Node, to, from string) string {
 // works on a passive node, and with an observer's permissions.
 //
 // The error wraps [ErrNoLeader] if there is no leader, and [errors.ErrUnsupported] if the leader uses a release before 0.4.0.
-func (e *Election) Waiting(ctx context.Context) ([]WaitingCandidate, error) {
+func (e *Election) Waiting(ctx context.Context) (_ []WaitingCandidate, err error) {
+	defer e.host.Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	for {
 		leader, err := e.Leader(ctx)
 		if err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -23,7 +24,9 @@ import (
 // lease, which is [JobLease] for most jobs.
 //
 // The node must not be passive, and needs [fabric.RoleCandidate]. If Delete fails halfway, call it again.
-func (e *Election) Delete(ctx context.Context) error {
+func (e *Election) Delete(ctx context.Context) (err error) {
+	defer e.host.Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	const anyAge = time.Duration(math.MinInt64)
 	for attempt := 0; ; attempt++ {
 		if err := e.CheckDelete(ctx); err != nil {
@@ -48,7 +51,9 @@ func (e *Election) Delete(ctx context.Context) error {
 // call [Election.Once], and idle followers of releases before 0.4.0, cannot be detected; they recreate the job.
 // So the error also wraps [ErrInUse] while the run of such a crontab waits for its retry, which
 // [Election.AskCancel] ends.
-func (e *Election) CheckDelete(ctx context.Context) error {
+func (e *Election) CheckDelete(ctx context.Context) (err error) {
+	defer e.host.Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	entry, err := e.host.Session.Bucket().Get(ctx, e.key)
 	if errors.Is(err, kv.ErrNoBucket) || err == nil && entry.Value == nil {
 		return e.publicError(ErrNoElection)

@@ -10,6 +10,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/roster"
 	"github.com/natsfabric/natsfabric/internal/work"
 )
@@ -65,7 +66,9 @@ func New(node *fabric.Node, cfg Config) (*Election, error) {
 //
 // ctx limits only the wait, not the term. If a node campaigns several times for the same name, the
 // campaigns win one after the other.
-func (e *Election) Campaign(ctx context.Context) (*Term, error) {
+func (e *Election) Campaign(ctx context.Context) (_ *Term, err error) {
+	defer e.host.Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	t, err := e.acquire(ctx, lease.Policy{})
 	if err != nil {
 		return nil, err
@@ -84,7 +87,9 @@ func (e *Election) Campaign(ctx context.Context) (*Term, error) {
 //
 // For a tool that people start by hand, join with [fabric.Config].Guest, so that killing it leaves no
 // warning about a failed member.
-func (e *Election) Try(ctx context.Context) (*Term, error) {
+func (e *Election) Try(ctx context.Context) (_ *Term, err error) {
+	defer e.host.Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	t, err := e.acquire(ctx, lease.Policy{NoWait: true})
 	if errors.Is(err, ErrTaken) && e.host.Session.EndLapsed(ctx, e.key) {
 		t, err = e.acquire(ctx, lease.Policy{NoWait: true})
@@ -173,9 +178,11 @@ func (t *Term) reportResult(ctx context.Context, err error) {
 
 func (e *Election) leadWithPolicy(ctx context.Context, p lease.Policy, f func(context.Context, *Term) error) error {
 	defer e.host.Session.Enter()()
-	for {
+	for effect := outage.NoEffect; ; effect = outage.PossibleEffect { // once f has run
+		call := e.host.Outage.Begin(ctx, effect)
 		t, err := e.acquire(ctx, p)
 		if err != nil {
+			call.Explain(&err)
 			return err
 		}
 		done, err := e.leadOneTerm(ctx, t, f)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/names"
 )
@@ -15,7 +16,8 @@ import (
 var (
 	// ErrLost is the cause of a term's end if its lease was not renewed in time, or another process ended
 	// it.
-	ErrLost = errors.New("election: term lost")
+	// It matches [fabric.ErrLost].
+	ErrLost = errdefs.Sentinel("election: term lost", fabric.ErrLost)
 	// ErrResigned is the cause of a term's end after Resign, after Lead's function has returned, or when
 	// the node leaves.
 	ErrResigned = errors.New("election: term resigned")

@@ -16,6 +16,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -69,9 +70,11 @@ type StreamPublisher struct {
 // disconnected, but if the connection breaks just as it retries a message, that message would wait in the
 // reconnect buffer. After an outage longer than the stream's Duplicates window, it could be stored a second
 // time. In that case Publish has returned an error that wraps [ErrUnknown].
-func FenceStream(ctx context.Context, js jetstream.JetStream, term *Term, stream, subject string) (*StreamPublisher, error) {
+func FenceStream(ctx context.Context, js jetstream.JetStream, term *Term, stream, subject string) (_ *StreamPublisher, err error) {
+	defer outage.BeginOn(ctx, js.Conn(), outage.PossibleEffect).Explain(&err)
+
 	p := &StreamPublisher{js: js, term: term, name: stream, fenceSubject: subject, writeSem: make(chan struct{}, 1)}
-	err := p.checkStream(ctx)
+	err = p.checkStream(ctx)
 	if err == nil {
 		err = p.writeFence(ctx)
 	}
@@ -222,7 +225,9 @@ func (p *StreamPublisher) Publish(ctx context.Context, subject string, data []by
 //
 // On a replicated stream, concurrent calls are serialized, because the server accepts only one guarded
 // message at a time. On a stream with one replica, they run in parallel.
-func (p *StreamPublisher) PublishMsg(ctx context.Context, msg *nats.Msg) (*jetstream.PubAck, error) {
+func (p *StreamPublisher) PublishMsg(ctx context.Context, msg *nats.Msg) (_ *jetstream.PubAck, err error) {
+	defer outage.BeginOn(ctx, p.js.Conn(), outage.PossibleEffect).Explain(&err)
+
 	ack, err := p.publish(ctx, msg)
 	if err != nil {
 		return nil, fmt.Errorf("election %s: publish to %s: %w", p.term.e.cfg.Name, msg.Subject, err)

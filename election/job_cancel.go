@@ -12,6 +12,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -38,7 +39,9 @@ const (
 // The error wraps [ErrNotRunning] if no run is unfinished, and [errors.ErrUnsupported] if it runs in
 // a release before 0.4.0. The node needs [fabric.RoleCandidate] with the permissions for this
 // election, and may be passive.
-func (e *Election) AskCancel(ctx context.Context) (Run, error) {
+func (e *Election) AskCancel(ctx context.Context) (_ Run, err error) {
+	defer e.host.Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	if e.host.Session.OwnOnly() {
 		return Run{}, e.publicError(fabric.ErrNotCandidate)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/wake"
 )
@@ -299,6 +300,8 @@ func (e *Election) liveLeader(ctx context.Context) (string, error) {
 // error wraps [ErrGivenUp] if the job was abandoned, [ErrPaused] if it is paused, [ErrNameTaken] if a different
 // job has the name, and [ErrFenced] if another process leads.
 func (t *Term) Begin(ctx context.Context, period time.Duration) (run Run, due bool, err error) {
+	defer t.e.host.Outage.Begin(ctx, outage.PossibleEffect).Explain(&err)
+
 	called := time.Now()
 	return t.beginRun(ctx, runRequest{decide: t.e.periodicDueFunc(called, period), calledAt: called})
 }

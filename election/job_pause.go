@@ -17,6 +17,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/level"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -49,7 +50,9 @@ func jobPauseOf(p electionrecord.Pause) JobPause {
 //
 // The error wraps [ErrNoElection] if there is no such job, and [ErrConfig] if d or reason is invalid. The node needs
 // [fabric.RoleCandidate] with the permissions for this election, and may be passive.
-func (e *Election) PauseJob(ctx context.Context, d time.Duration, reason string) (JobPause, error) {
+func (e *Election) PauseJob(ctx context.Context, d time.Duration, reason string) (_ JobPause, err error) {
+	defer e.host.Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	switch {
 	case d < 0:
 		return JobPause{}, e.publicError(fmt.Errorf("%w: the duration of a pause cannot be negative, and is %v", ErrConfig, d))
@@ -106,7 +109,9 @@ func describePause(d time.Duration, reason string) string {
 
 // ResumeJob ends the job's pause. It does nothing if the job is not paused. The node needs the same permissions as for
 // [Election.PauseJob].
-func (e *Election) ResumeJob(ctx context.Context) error {
+func (e *Election) ResumeJob(ctx context.Context) (err error) {
+	defer e.host.Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	if e.host.Session.OwnOnly() {
 		return e.publicError(fabric.ErrNotCandidate)
 	}
@@ -128,7 +133,9 @@ func (e *Election) ResumeJob(ctx context.Context) error {
 }
 
 // CheckPause returns a [*PausedError] if the job is paused now, and nil if it is not. It also works on a passive node.
-func (e *Election) CheckPause(ctx context.Context) error {
+func (e *Election) CheckPause(ctx context.Context) (err error) {
+	defer e.host.Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	p, _, now, err := e.readPauseAndClock(ctx)
 	switch {
 	case errors.Is(err, kv.ErrNoBucket):

@@ -17,6 +17,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -293,8 +294,10 @@ func reportOf(r Run) lease.JobReport {
 // before resigning, because otherwise the next leader runs the job again. It also does so if result wraps
 // [ErrNotBegun]. If result is nil, End deletes the job's checkpoints and step results. After a failure, it
 // plans a retry as [Config].Attempts says.
-func (t *Term) End(ctx context.Context, run Run, result error) (Run, error) {
-	run, err := t.updateRun(ctx, run, func(rec *jobRecord, run *Run, now time.Time) {
+func (t *Term) End(ctx context.Context, run Run, result error) (_ Run, err error) {
+	defer t.e.host.Outage.Begin(ctx, outage.PossibleEffect).Explain(&err)
+
+	run, err = t.updateRun(ctx, run, func(rec *jobRecord, run *Run, now time.Time) {
 		run.Canceled = result != nil && (run.Canceled || t.canceled())
 		if run.Canceled {
 			run.endAsCanceled(now) // what the job returned only says how it was stopped
@@ -326,7 +329,9 @@ func (t *Term) End(ctx context.Context, run Run, result error) (Run, error) {
 
 // Interrupt stores that the run was stopped before it finished, as for a deployment. It is low-level. The
 // next leader resumes the job, and the run does not count as an attempt. Call it before resigning.
-func (t *Term) Interrupt(ctx context.Context, run Run) (Run, error) {
+func (t *Term) Interrupt(ctx context.Context, run Run) (_ Run, err error) {
+	defer t.e.host.Outage.Begin(ctx, outage.PossibleEffect).Explain(&err)
+
 	return t.updateRun(ctx, run, func(_ *jobRecord, run *Run, now time.Time) { run.Interrupted = now })
 }
 
@@ -411,7 +416,9 @@ func (t *Term) resultContext(ctx context.Context) (context.Context, context.Canc
 
 // Job returns the stored state of this election's job. It also works on a passive node. If the job has
 // never run, Runs is empty.
-func (e *Election) Job(ctx context.Context) (Job, error) {
+func (e *Election) Job(ctx context.Context) (_ Job, err error) {
+	defer e.host.Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	value, err := e.host.Session.Entry(ctx, bucketkey.ElectionValue(e.cfg.Name, electionrecord.JobValue))
 	if err != nil {
 		return Job{}, fmt.Errorf("election %s: read the runs: %w", e.cfg.Name, err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -69,7 +70,9 @@ func (rec *jobRecord) manualRun(now time.Time) Run {
 // The error wraps [ErrTaken] if the job is already running, [ErrNoCandidate] if no process starts it within
 // 10 s, and [fabric.ErrPermission] if the node lacks a candidate's permissions for this election. AskRun
 // also works on a passive node.
-func (e *Election) AskRun(ctx context.Context) (Run, error) {
+func (e *Election) AskRun(ctx context.Context) (_ Run, err error) {
+	defer e.host.Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	if e.host.Session.OwnOnly() { // its role may not signal candidates
 		return Run{}, e.publicError(fabric.ErrNotCandidate)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/wake"
 )
 
@@ -197,6 +198,8 @@ func (e *Election) newScheduleState(s Schedule) scheduleState {
 // does not compare s with the schedules of other processes, or notice that it has changed. If due is false,
 // [Run.Wait] returns how long to wait before the next call.
 func (t *Term) BeginNext(ctx context.Context, s Schedule) (run Run, due bool, err error) {
+	defer t.e.host.Outage.Begin(ctx, outage.PossibleEffect).Explain(&err)
+
 	if err := checkSchedule(s); err != nil {
 		return Run{}, false, t.e.publicError(err)
 	}

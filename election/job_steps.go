@@ -12,6 +12,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
+	"github.com/natsfabric/natsfabric/internal/outage"
 )
 
 // A stepTracker follows one attempt through the steps of its job.
@@ -76,7 +77,9 @@ func Step[T any](ctx context.Context, t *Term, name string, f func(context.Conte
 // to record the progress of a long [Step], or of the job itself outside any step. A new checkpoint resets
 // the count of attempts. Note tries to store v even if ctx is done. The limits and the visibility of Step
 // apply.
-func (t *Term) Note(ctx context.Context, v any) error {
+func (t *Term) Note(ctx context.Context, v any) (err error) {
+	defer t.e.host.Outage.Begin(ctx, outage.PossibleEffect).Explain(&err)
+
 	steps, err := t.loadSteps(ctx)
 	if err != nil {
 		return err
@@ -93,7 +96,9 @@ func (t *Term) Note(ctx context.Context, v any) error {
 
 // Last decodes into v the last checkpoint that [Term.Note] stored in the current step, or outside any step.
 // If there is none, it leaves v unchanged.
-func (t *Term) Last(ctx context.Context, v any) error {
+func (t *Term) Last(ctx context.Context, v any) (err error) {
+	defer t.e.host.Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	steps, err := t.loadSteps(ctx)
 	if err != nil || steps.Notes[steps.current] == nil {
 		return err

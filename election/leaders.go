@@ -11,11 +11,14 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/outage"
 )
 
 // Leader reads the current leader. If there is none, the error wraps [ErrNoLeader]. A leader that has just
 // crashed is reported until its lease expires, but a term that this node knows it has lost is not.
-func (e *Election) Leader(ctx context.Context) (Leader, error) {
+func (e *Election) Leader(ctx context.Context) (_ Leader, err error) {
+	defer e.host.Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	h, err := e.host.Session.Holder(ctx, e.key)
 	if err != nil {
 		return Leader{}, e.publicError(err)
@@ -58,7 +61,9 @@ type Listed struct {
 
 // List returns the elections of node's fabric and their leaders, sorted by name. It reads them one by one,
 // so the result is not an atomic snapshot.
-func List(ctx context.Context, node *fabric.Node) ([]Listed, error) {
+func List(ctx context.Context, node *fabric.Node) (_ []Listed, err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	claims, err := inside.Host(node).Session.Claims(ctx, bucketkey.AllElections)
 	if err != nil {
 		return nil, fmt.Errorf("list the elections: %w", err)

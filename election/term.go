@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/work"
 )
 
@@ -113,8 +114,10 @@ func (t *Term) Valid() bool { return t.ctx.Err() == nil && t.grant.Valid() }
 // It returns nil once the bucket has stored a lease renewal that was sent after the call began, so the term
 // held at some moment during the call. Otherwise the error wraps the reason why the term ended, or the
 // cause of ctx. It costs one write, which all terms of the node share.
-func (t *Term) Confirm(ctx context.Context) error {
-	err := t.grant.Confirm(ctx)
+func (t *Term) Confirm(ctx context.Context) (err error) {
+	defer t.e.host.Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
+	err = t.grant.Confirm(ctx)
 	if err == nil && t.ctx.Err() == nil {
 		return nil
 	}
@@ -156,11 +159,13 @@ func (t *Term) Fail(err error) {
 //
 // If ctx is done first, the claim is released in the background. ctx may be the term's own context or
 // derived from it: Resign then still waits for a lease, at least 3 s, but never past the deadline of ctx.
-func (t *Term) Resign(ctx context.Context) error {
+func (t *Term) Resign(ctx context.Context) (err error) {
+	defer t.e.host.Outage.Begin(ctx, outage.PossibleEffect).Explain(&err)
+
 	ctx, cancel := t.outlivingContext(ctx)
 	defer cancel()
 	_, to := t.handoverRequest()
-	err := t.release(ctx, to)
+	err = t.release(ctx, to)
 	t.scope.Stop(endCause(t.grant.Held()))
 	if err != nil {
 		return fmt.Errorf("election %s: resign: %w", t.e.cfg.Name, err)

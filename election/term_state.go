@@ -6,9 +6,11 @@ import (
 	"fmt"
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/names"
+	"github.com/natsfabric/natsfabric/internal/outage"
 )
 
 // MaxState is the largest value that [Term.Put] accepts, in bytes: 64 KiB.
@@ -28,7 +30,9 @@ const MaxState = lease.MaxEntry
 // later Put, and a later Get shows what is stored. If the term is resigned while a Put is in flight, the
 // error may wrap both ErrFenced and ErrUnknown: the term is over, and the value may have been stored as its
 // last.
-func (t *Term) Put(ctx context.Context, key string, value []byte) error {
+func (t *Term) Put(ctx context.Context, key string, value []byte) (err error) {
+	defer t.e.host.Outage.Begin(ctx, outage.PossibleEffect).Explain(&err)
+
 	if err := names.Check("key", key); err != nil {
 		return err
 	}
@@ -42,7 +46,9 @@ func (t *Term) Put(ctx context.Context, key string, value []byte) error {
 // It never returns a stale value. For that, the first Get of a key in a term costs a write, after which no
 // earlier leader can change the key. The error wraps [ErrFenced] if a later leader has used the key, or if
 // the claim was released.
-func (t *Term) Get(ctx context.Context, key string) ([]byte, error) {
+func (t *Term) Get(ctx context.Context, key string) (_ []byte, err error) {
+	defer t.e.host.Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	if err := names.Check("key", key); err != nil {
 		return nil, err
 	}
@@ -62,7 +68,7 @@ func (t *Term) stateError(op, key string, err error) error {
 		unknown := errors.Is(err, kv.ErrUnknown)
 		err = ErrFenced
 		if unknown { // the write had been sent when the term ended
-			err = fmt.Errorf("%w: %w", ErrFenced, ErrUnknown)
+			err = fmt.Errorf("%w: %w: %w", ErrFenced, ErrUnknown, errdefs.Sentinel("no answer", kv.ErrUnknown))
 		}
 	case errors.Is(err, kv.ErrUnknown):
 		err = fmt.Errorf("%w: %w", ErrUnknown, err)

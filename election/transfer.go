@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/outage"
 )
 
 const (
@@ -28,7 +29,9 @@ const (
 // not take over within a second and another process does, the error wraps [ErrNotTaken]. If ctx is done
 // first, Valid tells whether the term has ended; a handover that has started continues. As with Resign, ctx
 // may be the term's own context.
-func (t *Term) Transfer(ctx context.Context, to fabric.PID) (Leader, error) {
+func (t *Term) Transfer(ctx context.Context, to fabric.PID) (_ Leader, err error) {
+	defer t.e.host.Outage.Begin(ctx, outage.PossibleEffect).Explain(&err)
+
 	ctx, cancel := t.outlivingContext(ctx)
 	defer cancel()
 	l, err := t.transfer(ctx, string(to))
@@ -115,7 +118,9 @@ func (e *Election) awaitNextLeader(ctx context.Context, token uint64) (Leader, e
 //
 // Inside the function of Lead, use [Term.Transfer] instead. AskTransfer would end the term and then wait
 // for that same function to return, so there would be no leader until ctx is done.
-func (e *Election) AskTransfer(ctx context.Context, to fabric.PID) (Leader, error) {
+func (e *Election) AskTransfer(ctx context.Context, to fabric.PID) (_ Leader, err error) {
+	defer e.host.Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	now, err := e.Leader(ctx)
 	if err != nil || now.PID == to {
 		return now, err
@@ -136,7 +141,9 @@ func (e *Election) AskTransfer(ctx context.Context, to fabric.PID) (Leader, erro
 //
 // It needs the same role as [Election.AskTransfer]. Inside the function of Lead, use [Term.Resign] instead,
 // for the reason given there.
-func (e *Election) AskResign(ctx context.Context) (Leader, error) {
+func (e *Election) AskResign(ctx context.Context) (_ Leader, err error) {
+	defer e.host.Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	now, err := e.Leader(ctx)
 	if err != nil {
 		return now, err

@@ -7,6 +7,7 @@ import (
 	"maps"
 
 	"github.com/natsfabric/natsfabric/internal/level"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -99,7 +100,9 @@ var changeKinds = [...]ChangeKind{
 // AwaitMembers returns the first view with at least the given number of members. It is meant for tests, and
 // for programs that start work only when all members are present. If ctx ends or the node closes first, it
 // returns the latest view and an error that wraps the cause.
-func (n *Node) AwaitMembers(ctx context.Context, members int) (View, error) {
+func (n *Node) AwaitMembers(ctx context.Context, members int) (_ View, err error) {
+	defer n.outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	for {
 		v, changed := n.members.View()
 		if len(v.Members) >= members {

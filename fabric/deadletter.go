@@ -10,6 +10,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/mail"
 	"github.com/natsfabric/natsfabric/internal/names"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
@@ -55,16 +56,22 @@ func (n *Node) DeadLetters(ctx context.Context) iter.Seq2[*DeadLetter, error] {
 // deadLettersFrom is DeadLetters from the sequence first on.
 func (n *Node) deadLettersFrom(ctx context.Context, first uint64) iter.Seq2[*DeadLetter, error] {
 	return func(yield func(*DeadLetter, error) bool) {
+		call := n.outage.Begin(ctx, outage.NoEffect)
+		fail := func(err error) {
+			call.Explain(&err)
+			yield(nil, err)
+		}
+
 		tp := n.transport
 		if err := tp.mail.CheckStreams(ctx); err != nil {
 			if !errors.Is(err, ErrNoMail) {
-				yield(nil, err)
+				fail(err)
 			}
 			return
 		}
 		for m, err := range tp.cfg.mail.DeadLetters(ctx, first) {
 			if err != nil {
-				yield(nil, explain(err))
+				fail(explain(err))
 				return
 			}
 			if !yield(deadLetter(mail.ReadDead(tp.subj, m)), nil) {
@@ -92,12 +99,14 @@ func (n *Node) DeadLetter(ctx context.Context, seq uint64) (*DeadLetter, error) 
 // If the call fails after the message was stored, the dead letter remains, and another call delivers the message a second
 // time. The error may wrap [ErrNotRetryable] or [ErrMailboxFull]; the dead letter remains then, too. RetryDeadLetter needs
 // [RoleAdmin], because it sends under another PID.
-func (n *Node) RetryDeadLetter(ctx context.Context, d *DeadLetter) error {
+func (n *Node) RetryDeadLetter(ctx context.Context, d *DeadLetter) (err error) {
+	defer n.outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	if d == nil || d.Message == nil {
 		return fmt.Errorf("%w: it has no message", ErrNotRetryable)
 	}
 	m, sender := d.Message, n.transport.mail
-	err := sender.CheckStreams(ctx)
+	err = sender.CheckStreams(ctx)
 	if err == nil {
 		err = sender.Resend(ctx, mail.Dead{From: string(m.From), To: string(m.To), Header: m.Header, Data: m.Data, Cut: d.Cut, Tag: d.tag})
 	}
@@ -112,8 +121,10 @@ func (n *Node) RetryDeadLetter(ctx context.Context, d *DeadLetter) error {
 
 // DeleteDeadLetter deletes the dead letter whose Seq is seq. If there is none, the error wraps [ErrNoDeadLetter]. It needs
 // [RoleAdmin].
-func (n *Node) DeleteDeadLetter(ctx context.Context, seq uint64) error {
-	err := n.transport.mail.CheckStreams(ctx)
+func (n *Node) DeleteDeadLetter(ctx context.Context, seq uint64) (err error) {
+	defer n.outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
+	err = n.transport.mail.CheckStreams(ctx)
 	switch {
 	case errors.Is(err, ErrNoMail):
 		err = ErrNoDeadLetter
@@ -128,8 +139,10 @@ func (n *Node) DeleteDeadLetter(ctx context.Context, seq uint64) error {
 
 // PurgeDeadLetters deletes all dead letters whose Seq is at most last. Pass the Seq of the newest one that you have
 // seen, so that dead letters which arrive meanwhile are kept, or math.MaxUint64 to delete all. It needs [RoleAdmin].
-func (n *Node) PurgeDeadLetters(ctx context.Context, last uint64) error {
-	err := n.transport.mail.CheckStreams(ctx)
+func (n *Node) PurgeDeadLetters(ctx context.Context, last uint64) (err error) {
+	defer n.outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
+	err = n.transport.mail.CheckStreams(ctx)
 	if err == nil {
 		err = n.transport.cfg.mail.PurgeDead(ctx, last)
 	}
@@ -157,7 +170,9 @@ type MailCount struct {
 
 // Mail counts the waiting messages of Mode [Durable] in the whole fabric, by receiver, in the order of
 // the PIDs. The result is empty if nobody has ever used that Mode.
-func (n *Node) Mail(ctx context.Context) ([]MailCount, error) {
+func (n *Node) Mail(ctx context.Context) (_ []MailCount, err error) {
+	defer n.outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	tp := n.transport
 	if err := tp.mail.CheckStreams(ctx); err != nil {
 		if errors.Is(err, ErrNoMail) {

@@ -43,7 +43,9 @@ var (
 	// ErrTooLarge: the message is larger than the receiver's inbox ([Inbox].Bytes). Or it cannot
 	// be sent in parts (see [Reliable]) and is larger than the server's max_payload.
 	ErrTooLarge = errdefs.ErrTooLarge
-	// ErrDisconnected: the connection is down at the moment; nothing was sent.
+	// ErrDisconnected: NATS is unreachable at the moment, and the call has had no effect, so it can be
+	// retried. Calls of the other packages return it too. [Node.Flush] also wraps [ErrUnknownOutcome]
+	// if earlier messages may be lost.
 	ErrDisconnected = errdefs.ErrDisconnected
 	// ErrClosed: the node has left, or is leaving.
 	ErrClosed = errdefs.ErrClosed
@@ -72,7 +74,8 @@ var (
 	ErrNotRequest = errors.New("fabric: message is not a request")
 	// ErrReplied: the request was answered before.
 	ErrReplied = errors.New("fabric: request already answered")
-	// ErrLost: the lease expired before it was renewed, or another process ended it.
+	// ErrLost: the lease expired before it was renewed, or another process ended it. The cause of a
+	// term, lock or share that ends with its lease matches it.
 	ErrLost = errors.New("fabric: lease lost")
 	// ErrConnClosed: the NATS connection is permanently closed.
 	ErrConnClosed = errdefs.ErrConnClosed

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/natsfabric/natsfabric/internal/call"
+	"github.com/natsfabric/natsfabric/internal/outage"
 )
 
 // Flush waits until the server has processed every message that this node has sent so far. For Reliable
@@ -28,7 +29,9 @@ import (
 //
 // If ctx ends first, the error wraps its cause. If ctx has no deadline, Flush times out after
 // [DefaultRequestTimeout] without progress. The next Flush then reports the undeliverable messages.
-func (n *Node) Flush(ctx context.Context) error {
+func (n *Node) Flush(ctx context.Context) (err error) {
+	defer n.outage.Begin(ctx, outage.PossibleEffect).Explain(&err)
+
 	found, err := n.transport.outcomes.flush(ctx)
 	return joinErrors(err, found.Err)
 }

@@ -65,7 +65,7 @@ type Query struct {
 func (n *Node) Gather(ctx context.Context, q Query, data []byte) iter.Seq2[*Message, error] {
 	return func(yield func(*Message, error) bool) {
 		if err := n.transport.outbound.gather(ctx, q, data, yield); err != nil {
-			yield(nil, fmt.Errorf("gather: %w", err))
+			yield(nil, n.outage.ExplainSent(ctx, fmt.Errorf("gather: %w", err)))
 		}
 	}
 }
@@ -239,7 +239,7 @@ func (g *gatherLoop) finishEarly(ctx context.Context, cause error) error {
 	}
 	awaiting := len(g.waiting)
 	for _, pid := range slices.Sorted(maps.Keys(g.waiting)) {
-		if !g.yieldFailure(pid, fmt.Errorf("%w: no answer: %w", ErrUnknownOutcome, cause)) {
+		if !g.yieldFailure(pid, g.outbound.cfg.outage.ExplainSent(ctx, fmt.Errorf("%w: no answer: %w", ErrUnknownOutcome, cause))) {
 			return nil
 		}
 	}

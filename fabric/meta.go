@@ -3,6 +3,8 @@ package fabric
 import (
 	"context"
 	"maps"
+
+	"github.com/natsfabric/natsfabric/internal/outage"
 )
 
 // SetMeta replaces the Meta that the other members see. It returns when the new one is stored.
@@ -30,7 +32,9 @@ func (n *Node) DeleteMetaKey(ctx context.Context, key string) error {
 }
 
 // editMeta atomically applies edit to a copy of the node's Meta, and waits until that is stored.
-func (n *Node) editMeta(ctx context.Context, edit func(map[string]string)) error {
+func (n *Node) editMeta(ctx context.Context, edit func(map[string]string)) (err error) {
+	defer n.outage.Begin(ctx, outage.PossibleEffect).Explain(&err)
+
 	return explain(n.session.UpdateMeta(ctx, func(current map[string]string) (map[string]string, error) {
 		meta := map[string]string{}
 		maps.Copy(meta, current)

@@ -78,10 +78,14 @@ func (n *Node) watchConn(cn *conn.Conn) {
 			switch status {
 			case nats.RECONNECTING:
 				if !down {
+					n.outage.Disconnected()
 					n.events.add(Event{Kind: Disconnected, Err: cn.NC.LastError()})
 				}
 				down = true
 			case nats.CONNECTED:
+				if down {
+					n.outage.Reconnected()
+				}
 				down = false
 				n.events.add(Event{Kind: Reconnected})
 				n.evidence.Reconnected()

@@ -98,6 +98,7 @@ func (out *outbound) requestOnce(ctx context.Context, d *publish.Dest, o *publis
 		out.calls.Recycle(w)
 	} else if err != ErrClosed { //nolint:errorlint // not a context's cause that wraps ErrClosed
 		err = fmt.Errorf("no answer to message %d within %v: %w", o.ID, time.Since(began).Round(time.Millisecond), err)
+		err = out.cfg.outage.ExplainSent(ctx, err)
 	}
 	return a, err
 }

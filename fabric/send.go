@@ -120,7 +120,7 @@ func (out *outbound) sendMsg(ctx context.Context, m *Message) error {
 		err = out.sendInMode(ctx, d, m)
 	}
 	if err != nil {
-		return fmt.Errorf("send to %s: %w", m.target(), err)
+		return out.cfg.outage.ExplainSent(ctx, fmt.Errorf("send to %s: %w", m.target(), err))
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/intake"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/publish"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -19,13 +20,14 @@ const MaxStreams = wire.MaxStreamsPerPeer
 // An OutStream is the writing end of a byte stream to another process. Only AwaitAccept and Acknowledged are safe for
 // concurrent use.
 type OutStream struct {
-	ctx   context.Context // the stream is aborted when it ends
-	stop  func() bool     // cancels that abort
-	out   *publish.Publisher
-	l     *publish.Link
-	crc   uint32
-	ended bool
-	err   error // why nothing more can be written
+	outage *outage.Monitor
+	ctx    context.Context // the stream is aborted when it ends
+	stop   func() bool     // cancels that abort
+	out    *publish.Publisher
+	l      *publish.Link
+	crc    uint32
+	ended  bool
+	err    error // why nothing more can be written
 }
 
 // An InStream is the reading end of a byte stream from another process. Read and Close may be called
@@ -93,7 +95,7 @@ func (n *Node) OpenStream(ctx context.Context, to PID, name string, size int64) 
 	if late {
 		tp.draining.lateStreams.Store(l, true)
 	}
-	return &OutStream{ctx: ctx, stop: context.AfterFunc(ctx, l.Abandon), out: tp.out, l: l}, nil
+	return &OutStream{ctx: ctx, stop: context.AfterFunc(ctx, l.Abandon), out: tp.out, l: l, outage: n.outage}, nil
 }
 
 // streamIncarnation returns the incarnation by which readers find this node in their views, or 0 if it has none.
@@ -149,7 +151,7 @@ func (n *Node) watchStreamWriters() {
 // the stream is queued there.
 func (s *OutStream) AwaitAccept(ctx context.Context) error {
 	if err := s.l.AwaitAccept(ctx); err != nil {
-		return fmt.Errorf("stream to %s: %w", s.l.To(), err)
+		return s.wrapError(ctx, err)
 	}
 	return nil
 }
@@ -163,7 +165,7 @@ func (s *OutStream) Write(p []byte) (n int, err error) {
 		part := p[:min(s.partSize(), len(p))]
 		it := wire.Item{Kind: wire.KindPart, More: true, HasCRC: true, CRC: crc32.Update(s.crc, wire.Castagnoli, part), Data: part}
 		if err := s.add(&it); err != nil {
-			return n, fmt.Errorf("stream to %s: %w", s.l.To(), err)
+			return n, s.wrapError(s.ctx, err)
 		}
 		s.crc = it.CRC
 		p = p[len(part):]
@@ -211,6 +213,10 @@ func (s *OutStream) Close() error {
 // node has acknowledged the abort, unless the stream's context has ended.
 func (s *OutStream) Abort() error { return s.end(&wire.Item{Kind: wire.KindPart}) }
 
+func (s *OutStream) wrapError(ctx context.Context, err error) error {
+	return s.outage.ExplainSent(ctx, fmt.Errorf("stream to %s: %w", s.l.To(), err))
+}
+
 func (s *OutStream) end(last *wire.Item) error {
 	if s.ended {
 		return nil
@@ -220,14 +226,14 @@ func (s *OutStream) end(last *wire.Item) error {
 	err := s.add(last)
 	if err != nil {
 		s.l.Abandon()
-		return fmt.Errorf("stream to %s: %w", s.l.To(), err)
+		return s.wrapError(s.ctx, err)
 	}
 	defer s.l.Remove()
 	if err = s.l.AwaitAcked(s.ctx); err == nil {
 		err = s.l.Err()
 	}
 	if err != nil {
-		return fmt.Errorf("stream to %s: %w", s.l.To(), err)
+		return s.wrapError(s.ctx, err)
 	}
 	return nil
 }

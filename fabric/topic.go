@@ -11,6 +11,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/conn"
 	"github.com/natsfabric/natsfabric/internal/names"
+	"github.com/natsfabric/natsfabric/internal/outage"
 )
 
 // A Topic is a topic that a node has joined. See [Node.JoinTopic].
@@ -68,9 +69,11 @@ func (n *Node) HandleTopic(ctx context.Context, name string, workers int, f func
 // [ErrDisconnected] or [ErrClosed]. It wraps ErrLimit if the connection would have fewer than 4
 // subscriptions left, because the node may need those later. If the server does not respond, JoinTopic
 // returns the error of ctx, or times out after [DefaultRequestTimeout] if ctx has no deadline.
-func (n *Node) JoinTopic(ctx context.Context, name string) (*Topic, error) {
+func (n *Node) JoinTopic(ctx context.Context, name string) (_ *Topic, err error) {
+	defer n.outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	tp := n.transport
-	err := names.Check(names.Topic, name)
+	err = names.Check(names.Topic, name)
 	if err == nil {
 		err = tp.checkCanSubscribe(ctx)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/intake"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/mail"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/publish"
 	"github.com/natsfabric/natsfabric/internal/wake"
 	"github.com/natsfabric/natsfabric/internal/wire"
@@ -33,6 +34,7 @@ type transportConfig struct {
 	offline  Offline
 	logger   *slog.Logger
 
+	outage          *outage.Monitor
 	onUndeliverable func(Undeliverable)
 	// mail is the store of durable messages, or nil if the fabric has none.
 	mail    *mail.Store

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
@@ -15,7 +16,8 @@ var (
 	// ErrTaken means that [Locker.TryAcquire] would have had to wait for a holder or to overtake a waiter.
 	ErrTaken = errors.New("lock: taken")
 	// ErrLost is the cause of a lock's context if the node's lease expired, or if the lock's record was deleted.
-	ErrLost = errors.New("lock: lost")
+	// It matches [fabric.ErrLost].
+	ErrLost = errdefs.Sentinel("lock: lost", fabric.ErrLost)
 	// ErrReleased is the cause of a lock's context after [Lock.Release].
 	ErrReleased = errors.New("lock: released")
 	// ErrRevoked is the cause of a lock's context after [Revoke]. The lock is still held, so finish and release it.

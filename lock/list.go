@@ -9,6 +9,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/lockrecord"
+	"github.com/natsfabric/natsfabric/internal/outage"
 )
 
 // A Holder is a process that holds a lock.
@@ -54,7 +55,9 @@ type Summary struct {
 }
 
 // Inspect reads the holders and waiters of the lock name. The node may be passive and have any role.
-func Inspect(ctx context.Context, node *fabric.Node, name string) (Info, error) {
+func Inspect(ctx context.Context, node *fabric.Node, name string) (_ Info, err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	if err := CheckName(name); err != nil {
 		return Info{}, err
 	}
@@ -67,7 +70,9 @@ func Inspect(ctx context.Context, node *fabric.Node, name string) (Info, error) 
 
 // List describes at most limit of the locks that are in use. It reads 1,000 locks, or limit if that is higher. The node
 // may be passive and have any role.
-func List(ctx context.Context, node *fabric.Node, limit int) (Summary, error) {
+func List(ctx context.Context, node *fabric.Node, limit int) (_ Summary, err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	s, err := lockrecord.Summarize(ctx, inside.Host(node).Session.Bucket(), max(limit, lockrecord.MaxRead))
 	if err != nil {
 		return Summary{}, fmt.Errorf("list locks: %w", err)

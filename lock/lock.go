@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/work"
 )
 
@@ -74,9 +75,10 @@ func (l *Lock) Slot() int { return l.slot }
 // Release cancels the lock's context and passes the lock on. Stop the protected work first. Release returns when the
 // release is stored. If ctx ends before that, the node keeps retrying in the background. Further calls only wait for
 // the first, so they never release a later acquisition.
-func (l *Lock) Release(ctx context.Context) error {
+func (l *Lock) Release(ctx context.Context) (err error) {
+	defer l.request.worker.host.Outage.Begin(ctx, outage.PossibleEffect).Explain(&err)
+
 	l.end(ErrReleased)
-	var err error
 	select {
 	case <-l.request.finished:
 		err = l.request.finishErr

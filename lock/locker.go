@@ -9,6 +9,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/work"
 )
 
@@ -65,7 +66,8 @@ func New(node *fabric.Node, cfg Config) (*Locker, error) {
 //
 // While NATS is unavailable, Acquire keeps waiting. The error wraps the cause of ctx, the reason why the node has ended
 // (such as [fabric.ErrClosed]), [ErrName], [fabric.ErrPermission] or [fabric.ErrForeignRecord], or it reports that the
-// bucket is full.
+// bucket is full. If the deadline of ctx passes while NATS is unreachable, it also wraps
+// [fabric.ErrDisconnected].
 func (l *Locker) Acquire(ctx context.Context, name string) (*Lock, error) {
 	return l.acquire(ctx, &request{name: name, cfg: l.cfg})
 }
@@ -80,7 +82,9 @@ func (l *Locker) Acquire(ctx context.Context, name string) (*Lock, error) {
 // A crash of the NATS server can bring back the record of a lock that was released. So if the lock has been held for
 // more than a second, TryAcquire first asks its holder. It waits about a quarter of a second for a holder that does not
 // reply.
-func (l *Locker) TryAcquire(ctx context.Context, name string) (*Lock, error) {
+func (l *Locker) TryAcquire(ctx context.Context, name string) (_ *Lock, err error) {
+	defer l.manager.host.Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	for asked := false; ; {
 		r := &request{name: name, cfg: l.cfg, try: true}
 		held, err := l.acquire(ctx, r)
@@ -101,7 +105,9 @@ func (l *Locker) TryAcquire(ctx context.Context, name string) (*Lock, error) {
 	}
 }
 
-func (l *Locker) acquire(ctx context.Context, r *request) (*Lock, error) {
+func (l *Locker) acquire(ctx context.Context, r *request) (_ *Lock, err error) {
+	defer l.manager.host.Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+
 	if err := CheckName(r.name); err != nil {
 		return nil, err
 	}
@@ -124,6 +130,9 @@ func (l *Locker) acquire(ctx context.Context, r *request) (*Lock, error) {
 // the error also wraps [ErrLost], because another holder may have run at the same time. If f returns the error of its context
 // after a [Revoke], the error also wraps [ErrRevoked].
 //
+// Do waits up to a lease for the release, even after ctx has ended, unless NATS is unreachable then.
+// If it stops waiting, the result is the same, and the node releases the lock in the background.
+//
 // The lock is kept until f has returned, so f may finish what it has begun under [fabric.Held], which ends if the lock
 // is lost. The node's Drain gives f time to finish. Leave cancels the context of f and waits for f. f itself may call
 // Leave, which then releases the lock first. f must not wait for a Leave that another goroutine calls.
@@ -142,7 +151,9 @@ func (l *Locker) Do(ctx context.Context, name string, f func(context.Context, *L
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), m.session.Lease())
+		ctx, stop := m.host.Outage.ExtendWhileConnected(ctx)
+		defer stop()
+		ctx, cancel := context.WithTimeout(ctx, m.session.Lease())
 		defer cancel()
 		_ = held.Release(ctx) // continues in the background
 	}()

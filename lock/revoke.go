@@ -11,8 +11,10 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/actionrecord"
+	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lockrecord"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -37,7 +39,9 @@ const (
 // The node may be passive, but needs the permissions of [fabric.RoleCandidate]. If nobody holds the lock, the error
 // wraps [ErrNotHeld]. It wraps a [*RevokeError] for each holder that has not released the lock when ctx ends, does not
 // reply for three seconds, or runs a release without revocations. The request is not withdrawn then.
-func Revoke(ctx context.Context, node *fabric.Node, name string) ([]Holder, error) {
+func Revoke(ctx context.Context, node *fabric.Node, name string) (_ []Holder, err error) {
+	defer inside.Host(node).Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
+
 	if err := CheckName(name); err != nil {
 		return nil, err
 	}

@@ -89,8 +89,11 @@ func History(ctx context.Context, since time.Time, cfg Config) iter.Seq2[Event, 
 			yield(Event{}, err)
 			return
 		}
+		call := cfg.beginCall(ctx)
 		if err := r.streamEvents(ctx, since, func(e Event) bool { return yield(e, nil) }); err != nil {
-			yield(Event{}, r.historyError(err))
+			err = r.historyError(err)
+			call.Explain(&err)
+			yield(Event{}, err)
 		}
 	}
 }
@@ -308,7 +311,9 @@ func (r *reader) applyLaterRecords(ctx context.Context, b *historyBuilder, momen
 //
 // A full history discards its oldest records. Unread then names each part whose last change before
 // the moment was discarded, and which has changed again since.
-func At(ctx context.Context, moment time.Time, cfg Config) (*Fabric, error) {
+func At(ctx context.Context, moment time.Time, cfg Config) (_ *Fabric, err error) {
+	defer cfg.beginCall(ctx).Explain(&err)
+
 	r, err := cfg.newReader()
 	if err != nil {
 		return nil, err

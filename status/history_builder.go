@@ -30,7 +30,7 @@ type historyBuilder struct {
 	guests            map[uint64]bool // the incarnations that were running a job at the time of the baseline
 
 	gaps        map[uint64][]leaseGap // by incarnation
-	outage      outage                // the last one
+	outage      pastOutage            // the last one
 	termEnds    map[termID]time.Time  // nil unless the caller needs these times
 	lastDelayed time.Time             // the time of the last record that the recorder copied late
 	unsettled   bool                  // all records are applied, and further events come from the current state

@@ -31,8 +31,8 @@ type leaseGap struct {
 	resumed     bool // the incarnation survived, because no other member could declare it failed
 }
 
-// An outage is a period in which no member could declare another one failed.
-type outage struct {
+// A pastOutage is a period in which no member could declare another one failed.
+type pastOutage struct {
 	leaseGap
 	noted time.Time
 }
@@ -68,7 +68,7 @@ func (b *historyBuilder) applyPIDRecord(p kv.Past) {
 	g := leaseGap{from: earliest(r.Until, p.Stored).UTC(), leftCleanly: r.Left()}
 	switch {
 	case r.Quiet:
-		b.outage = outage{g, p.Stored}
+		b.outage = pastOutage{g, p.Stored}
 	case !g.leftCleanly && r.Until.IsZero() && p.Stored.Sub(b.outage.noted) < outageRecordDelay:
 		// Its session had expired, so the process had been silent for a long time. It did not survive the
 		// outage, or it would have recorded the failures of the others. So it failed when the outage began.
@@ -182,7 +182,7 @@ func (b *historyBuilder) applyLapse(p kv.Past) {
 	g := leaseGap{from: r.From, to: r.To, why: r.Why, resumed: r.Resumed}
 	b.gaps[r.Inc] = append(b.gaps[r.Inc], g)
 	if r.Resumed {
-		b.outage = outage{g, p.Stored}
+		b.outage = pastOutage{g, p.Stored}
 	}
 	led, why := b.ledBy(r.Inc), "the lease of "+r.PID+" expired"
 	// A term that was resigned or taken over before this record arrived really ended when the lease

@@ -68,7 +68,9 @@ type LockWaiter struct {
 }
 
 // ReadLock returns one lock with all its holders and waiters. If the lock is free, only Name is set, and the lists are empty.
-func ReadLock(ctx context.Context, name string, cfg Config) (Lock, error) {
+func ReadLock(ctx context.Context, name string, cfg Config) (_ Lock, err error) {
+	defer cfg.beginCall(ctx).Explain(&err)
+
 	r, err := cfg.newReader()
 	if err != nil {
 		return Lock{}, err

@@ -1,10 +1,13 @@
 package status
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
+	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/outage"
 )
 
 // An OutageError means that the fabric cannot be read, because its bucket has no leader. That lasts a few seconds while the
@@ -35,4 +38,12 @@ func outageCode(err error) Code {
 		return outage.Problem.Code
 	}
 	return ""
+}
+
+// beginCall starts a call that only reads, so that its error can say if NATS is unreachable.
+func (c Config) beginCall(ctx context.Context) outage.Call {
+	if c.Node != nil {
+		return inside.Host(c.Node).Outage.Begin(ctx, outage.NoEffect)
+	}
+	return outage.BeginOn(ctx, cmp.Or(c.Control, c.Conn), outage.NoEffect)
 }

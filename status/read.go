@@ -23,7 +23,9 @@ import (
 
 // Read returns the current state of the fabric. For a fabric that does not exist, it returns an empty state
 // and no error. If the bucket has no leader, the error wraps an [OutageError] that says why.
-func Read(ctx context.Context, cfg Config) (*Fabric, error) {
+func Read(ctx context.Context, cfg Config) (_ *Fabric, err error) {
+	defer cfg.beginCall(ctx).Explain(&err)
+
 	r, err := cfg.newReader()
 	if err != nil {
 		return nil, err

@@ -163,7 +163,9 @@ func (w *watch) polledMembers(f *Fabric) []Member {
 }
 
 // readSnapshot takes one snapshot, within snapshotTimeout.
-func (w *watch) readSnapshot(ctx context.Context) (*Fabric, error) {
+func (w *watch) readSnapshot(ctx context.Context) (_ *Fabric, err error) {
+	defer w.cfg.beginCall(ctx).Explain(&err)
+
 	if !w.control.NC.IsConnected() {
 		return nil, fabric.ErrDisconnected
 	}

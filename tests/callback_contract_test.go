@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -48,7 +49,7 @@ func TestCallbackContract(t *testing.T) {
 		{"panic", (*callbackCell).checkPanic, func(col callbackColumn) bool { return col.survivesAPanic }},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			if strings.HasPrefix(row.name, "hangs") || strings.HasSuffix(row.name, "outage") { // each cell lasts a minute
+			if slowCallbackRow.MatchString(row.name) {
 				natstest.Gate(t)
 			}
 			for _, col := range callbackColumns {
@@ -59,6 +60,9 @@ func TestCallbackContract(t *testing.T) {
 		})
 	}
 }
+
+// slowCallbackRow matches the rows that only the gate runs.
+var slowCallbackRow = regexp.MustCompile("^hangs|^sends|outage$")
 
 // callbackFinishTimeout is long enough for a lease to end while Drain still waits.
 const callbackFinishTimeout = 20 * time.Second
@@ -228,6 +232,9 @@ func (c *callbackCell) checkStoppedInTime(action func()) {
 func (c *callbackCell) checkLoss() {
 	c.checkRunning("before the loss", c.ctx.Err() != nil)
 	c.checkStoppedInTime(c.link.Cut)
+	if cause := context.Cause(fabric.Held(c.ctx)); !errors.Is(cause, fabric.ErrLost) {
+		c.t.Errorf("Held has the cause %v, want one that matches fabric.ErrLost", cause)
+	}
 }
 
 func (c *callbackCell) checkLeave() {

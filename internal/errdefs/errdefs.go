@@ -52,3 +52,14 @@ func (e *PermissionError) Error() string {
 	return fmt.Sprintf("%v: allow %s %q", ErrPermission, e.Op, e.Subject)
 }
 func (e *PermissionError) Unwrap() error { return ErrPermission }
+
+// Sentinel is like errors.New, but the result also matches category.
+func Sentinel(text string, category error) error { return &sentinel{text, category} }
+
+type sentinel struct {
+	text     string
+	category error
+}
+
+func (e *sentinel) Error() string        { return e.text }
+func (e *sentinel) Is(target error) bool { return target == e.category }

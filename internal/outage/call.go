@@ -1,0 +1,128 @@
+package outage
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/errdefs"
+	"github.com/natsfabric/natsfabric/internal/kv"
+)
+
+// An Effect says what a call may have done although it has failed.
+type Effect int
+
+const (
+	// NoEffect is for a call that only reads, or that undoes what it has written.
+	NoEffect Effect = iota
+	// EffectIfSent is for a call that has done nothing if the connection was down all the time.
+	EffectIfSent
+	// PossibleEffect is for a call that continues in the background, or that has sent something.
+	PossibleEffect
+)
+
+// A Call is one public call in progress. Its zero value leaves errors unchanged.
+type Call struct {
+	ctx     context.Context
+	effect  Effect
+	monitor *Monitor   // nil after BeginOn
+	nc      *nats.Conn // nil after Begin
+
+	reconnects uint64 // with EffectIfSent, at the start of the call
+}
+
+// Begin starts a call of the node. m may be nil. Use it as
+//
+//	defer monitor.Begin(ctx, outage.NoEffect).Explain(&err)
+func (m *Monitor) Begin(ctx context.Context, effect Effect) Call {
+	if m == nil || ctx.Err() != nil { // with an ended context, the call would fail anyway
+		return Call{}
+	}
+
+	c := Call{ctx: ctx, effect: effect, monitor: m}
+	if effect == EffectIfSent {
+		var offline bool
+		c.reconnects, offline = m.cannotSend()
+		if !offline {
+			c.effect = PossibleEffect
+		}
+	}
+	return c
+}
+
+// BeginOn is Begin for a call on a connection that may belong to no node.
+func BeginOn(ctx context.Context, nc *nats.Conn, effect Effect) Call {
+	if ctx.Err() != nil {
+		return Call{}
+	}
+	return Call{ctx: ctx, effect: effect, nc: nc}
+}
+
+// ExplainSent is Explain for a call that has sent a message. It needs no Begin, so that a call that
+// succeeds pays nothing.
+func (m *Monitor) ExplainSent(ctx context.Context, err error) error {
+	if m != nil {
+		Call{ctx: ctx, effect: PossibleEffect, monitor: m}.Explain(&err)
+	}
+	return err
+}
+
+// Explain wraps *err in an [*Error] if the call has failed because NATS is unreachable. If callers
+// may compare the error with ==, it logs the cause instead.
+func (c Call) Explain(err *error) {
+	if *err == nil || c.ctx == nil {
+		return
+	}
+	if step, ok := errors.AsType[*Error](*err); ok { // an earlier step may have had an effect
+		step.noEffect = c.hadNoEffect()
+		return
+	}
+	explained := errors.Is(*err, errdefs.ErrDisconnected) && !strings.Contains((*err).Error(), nats.ErrReconnectBufExceeded.Error())
+	if explained || !c.failedInOutage(*err) {
+		return
+	}
+
+	if !c.isSentinel(*err) {
+		*err = &Error{Err: *err, noEffect: c.hadNoEffect()}
+	} else if c.monitor != nil {
+		c.monitor.log.Warn("a call has failed because "+unreachable+advice, slog.Any("err", *err))
+	}
+}
+
+func (c Call) hadNoEffect() bool {
+	if c.effect == EffectIfSent && c.monitor != nil {
+		reconnects, offline := c.monitor.cannotSend()
+		return offline && reconnects == c.reconnects
+	}
+	return c.effect == NoEffect
+}
+
+// The errors of nats.go that prove an outage, and the errors that an outage would explain.
+var (
+	connectionErrors = []error{nats.ErrReconnectBufExceeded, nats.ErrDisconnected, nats.ErrConnectionReconnecting}
+	timeoutErrors    = []error{context.DeadlineExceeded, nats.ErrTimeout, kv.ErrUnknown}
+)
+
+func (c Call) failedInOutage(err error) bool {
+	is := func(target error) bool { return errors.Is(err, target) }
+	expired := errors.Is(c.ctx.Err(), context.DeadlineExceeded) && is(context.Cause(c.ctx))
+	switch {
+	case slices.ContainsFunc(connectionErrors, is):
+		return true
+	case !expired && !slices.ContainsFunc(timeoutErrors, is):
+		return false
+	case c.monitor != nil:
+		return c.monitor.isDown()
+	}
+	return c.nc.IsReconnecting()
+}
+
+// isSentinel reports whether err itself is a value that the caller knows.
+func (c Call) isSentinel(err error) bool {
+	isCause := errors.Is(context.Cause(c.ctx), err)
+	return isCause || slices.Contains(connectionErrors, err) || slices.Contains(timeoutErrors, err)
+}

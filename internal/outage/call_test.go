@@ -1,0 +1,49 @@
+package outage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"testing"
+
+	"github.com/natsfabric/natsfabric/internal/errdefs"
+)
+
+func TestExplain(t *testing.T) {
+	timeout := fmt.Errorf("read: %w", context.DeadlineExceeded)
+	for _, tt := range []struct {
+		name             string
+		err              error
+		reconnected      bool
+		effects          []Effect // of nested calls, the innermost first
+		wrapped, retries bool
+	}{
+		{name: "read", err: timeout, effects: []Effect{NoEffect}, wrapped: true, retries: true},
+		{name: "write", err: timeout, effects: []Effect{EffectIfSent}, wrapped: true},
+		{name: "read after a write", err: timeout, effects: []Effect{NoEffect, EffectIfSent}, wrapped: true},
+		{name: "after the outage", err: timeout, effects: []Effect{NoEffect}, reconnected: true},
+		{name: "sentinel", err: context.DeadlineExceeded, effects: []Effect{NoEffect}},
+		{name: "canceled", err: fmt.Errorf("read: %w", context.Canceled), effects: []Effect{NoEffect}},
+		{name: "unrelated", err: errors.New("bad name"), effects: []Effect{NoEffect}},
+	} {
+		m := NewMonitor(slog.New(slog.DiscardHandler))
+		var calls []Call
+		for _, effect := range tt.effects {
+			calls = append(calls, m.Begin(t.Context(), effect))
+		}
+		m.Disconnected()
+		if tt.reconnected {
+			m.Reconnected()
+		}
+
+		err := tt.err
+		for _, call := range calls {
+			call.Explain(&err)
+		}
+		wrapped, retries := err != tt.err, errors.Is(err, errdefs.ErrDisconnected)
+		if wrapped != tt.wrapped || retries != tt.retries || !errors.Is(err, tt.err) {
+			t.Errorf("%s: %q is wrapped: %t, and matches ErrDisconnected: %t; want %t, %t", tt.name, err, wrapped, retries, tt.wrapped, tt.retries)
+		}
+	}
+}

@@ -1,0 +1,69 @@
+// Package outage gives all public calls one behavior while NATS is unreachable.
+//
+// The layers below a call report an outage as a timeout or as an error of nats.go, and cannot know
+// whether an earlier step has taken effect. So each public call declares its [Effect], and passes
+// its error through [Call.Explain].
+package outage
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/latest"
+)
+
+// A Monitor knows whether the connections of a node are down. The node tells it, because asking
+// nats.go blocks while that dials a server. It is safe for concurrent use.
+type Monitor struct {
+	log   *slog.Logger
+	conns []*nats.Conn
+	down  latest.Value[int] // the number of connections that are down
+}
+
+// NewMonitor returns a Monitor for connections that are up.
+func NewMonitor(log *slog.Logger, conns ...*nats.Conn) *Monitor {
+	return &Monitor{log: log, conns: conns}
+}
+
+// Disconnected records that a connection has broken.
+func (m *Monitor) Disconnected() { m.down.Update(func(n int) (int, bool) { return n + 1, true }) }
+
+// Reconnected undoes one call of Disconnected.
+func (m *Monitor) Reconnected() { m.down.Update(func(n int) (int, bool) { return n - 1, true }) }
+
+func (m *Monitor) isDown() bool { return m.down.Get() > 0 }
+
+// ExtendWhileConnected returns a context that ends when ctx has ended and NATS is unreachable.
+func (m *Monitor) ExtendWhileConnected(ctx context.Context) (context.Context, context.CancelFunc) {
+	extended, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		defer cancel()
+		for down, changed := m.down.Load(); down == 0; down, changed = m.down.Load() {
+			select {
+			case <-changed:
+			case <-extended.Done():
+				return
+			}
+		}
+	})
+	return extended, func() { stop(); cancel() }
+}
+
+// cannotSend reports whether no connection sends or buffers anything now. If that is true twice with
+// the same number of reconnects, it was true in between.
+func (m *Monitor) cannotSend() (reconnects uint64, ok bool) {
+	if !m.isDown() {
+		return 0, false
+	}
+	for _, nc := range m.conns {
+		count := nc.Stats().Reconnects
+		buffers := nc.Opts.ReconnectBufSize >= 0
+		if buffers || nc.IsConnected() || nc.Stats().Reconnects != count {
+			return 0, false
+		}
+		reconnects += count
+	}
+	return reconnects, true
+}
