@@ -121,7 +121,8 @@ type Holding struct {
 // Vitals are statistics that a member reports on request. The counters start at zero when the member joins.
 type Vitals struct {
 	// Waiting is how many messages are in the inbox, and Limit how many fit. Bytes and LimitBytes are the
-	// same in bytes.
+	// same in bytes. Waiting includes the queues of services, topics and groups, and Bytes is that of
+	// the fullest queue.
 	Waiting    int   `json:"waiting"`
 	Limit      int   `json:"limit"`
 	Bytes      int64 `json:"bytes"`
@@ -142,6 +143,7 @@ type Vitals struct {
 	Left  int64 `json:"left_ms"`
 
 	trouble kv.Trouble // why the member's last renewal failed
+	unread  bool       // Reliable messages wait in an inbox that nothing reads
 }
 
 // Fill returns how full the inbox is, between 0 and 1: by messages or by bytes, whichever is more.

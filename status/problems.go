@@ -169,6 +169,9 @@ func (f *Fabric) checkMember(m *Member) {
 	}
 	p.Fix = "make its handler faster or add workers, or send it fewer messages"
 	switch {
+	case v.unread:
+		p.Fix = "make its program call Handle, or set Inbox.Off; if it has services, topics or OnRequest, set Inbox.OnFull to DropNewest"
+		f.addProblem(CodeInboxUnread, p, f.command("member list"), "%s does not read its inbox, so Reliable messages to it and Reliable broadcasts will block", m.PID)
 	case v.Fill() >= 1:
 		f.addProblem(CodeInboxFull, p, f.command("tap --class u"), "%s rejects messages: its inbox is full", m.PID)
 	case v.Fill() >= inboxWarningFill:

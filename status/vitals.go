@@ -230,6 +230,9 @@ func (r *reader) deniedMessage() error {
 	if !errors.Is(err, nats.ErrPermissionViolation) || strings.Contains(err.Error(), kv.API(r.cfg.Domain)) {
 		return nil
 	}
+	if _, subject := conn.Violation(err); r.subjects.IsAlias(subject) { // a node works without aliases
+		return nil
+	}
 	return err
 }
 
@@ -237,6 +240,6 @@ func vitalsOf(v wire.Vitals) *Vitals {
 	return &Vitals{
 		Waiting: int(v.Waiting), Limit: int(v.Limit), Bytes: int64(v.Bytes), LimitBytes: int64(v.LimitBytes),
 		Sent: v.Sent, Received: v.Received, Rejected: v.Rejected, Dropped: v.Dropped, Expired: v.Expired, Undeliverable: v.Undeliverable,
-		Links: int(v.Links), Lease: int64(v.Lease), Left: int64(v.Left), trouble: kv.Trouble(v.Trouble),
+		Links: int(v.Links), Lease: int64(v.Lease), Left: int64(v.Left), trouble: kv.Trouble(v.Trouble), unread: v.Unread,
 	}
 }
