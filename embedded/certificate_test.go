@@ -12,6 +12,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -34,13 +35,13 @@ func newCertificateFiles(t *testing.T) *certificateFiles {
 }
 
 // issue creates a self-signed certificate for 127.0.0.1, and returns a function that writes it to the files.
-func (f *certificateFiles) issue(t *testing.T, name string) (install func()) {
+func (f *certificateFiles) issue(t *testing.T, name string, usages ...x509.ExtKeyUsage) (install func()) {
 	t.Helper()
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	natstest.Check(t, err)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotAfter: time.Now().Add(time.Hour),
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, ExtKeyUsage: usages,
 	}
 	cert := natstest.Must(x509.CreateCertificate(rand.Reader, template, template, public, private))(t)
 	key := natstest.Must(x509.MarshalPKCS8PrivateKey(private))(t)
@@ -103,4 +104,31 @@ func TestRenewedCertificateBetweenServers(t *testing.T) {
 	}
 	renew()
 	awaitCluster(t, leaf)
+}
+
+func TestCertificateWithoutClientUsage(t *testing.T) {
+	natstest.Gate(t)
+	out := captureDefaultLog(t)
+	files := newCertificateFiles(t)
+	files.issue(t, "both", x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)()
+	cfg := memberConfigs(t)[0]
+	cfg.CertFile, cfg.KeyFile = files.cert, files.key
+	member := start(t, cfg)
+	standalone := start(t, embedded.Config{CertFile: files.cert, KeyFile: files.key})
+
+	files.issue(t, "server only", x509.ExtKeyUsageServerAuth)()
+	natstest.Check(t, standalone.ReloadCertificate())
+	if err := member.ReloadCertificate(); !errors.Is(err, embedded.ErrConfig) {
+		t.Errorf("ReloadCertificate of a member = %v, want ErrConfig", err)
+	}
+	if got := files.presented(t, member); got != "both" {
+		t.Errorf("the member presents %q, want its previous certificate", got)
+	}
+	shutdown(t, member)
+
+	out.Reset()
+	shutdown(t, start(t, cfg))
+	if !strings.Contains(out.String(), "clientAuth") {
+		t.Errorf("the next start logs %q, want a warning about clientAuth", out)
+	}
 }

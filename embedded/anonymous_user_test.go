@@ -1,0 +1,38 @@
+package embedded_test
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/embedded"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+func TestOnlyASystemUser(t *testing.T) {
+	t.Parallel()
+	for _, text := range []string{
+		`accounts { $SYS { users: [{user: admin, password: secret}] } }`,
+		`accounts { OPS { users: [{user: admin, password: secret}] } }, system_account: OPS`,
+	} {
+		configure := func(o *server.Options) { natstest.Check(t, o.ProcessConfigString(text)) }
+		srv := start(t, embedded.Config{Options: configure})
+		for range 2 {
+			if _, err := nats.Connect(srv.Addr()); !errors.Is(err, nats.ErrAuthorization) {
+				t.Errorf("%s: an anonymous client gets %v, want %v", text, err, nats.ErrAuthorization)
+			}
+			natstest.Dial(t, srv.Addr(), nats.UserInfo("admin", "secret"))
+			put(t, bucket(t, connect(t, srv)), "v")
+			hasValue(t, natstest.Dial(t, srv.ClientURL()), "over TCP")
+			natstest.Check(t, srv.Restart(testContext(t)))
+		}
+
+		natstest.Dial(t, start(t, embedded.Config{Options: configure, Insecure: true}).Addr())
+		startError(t, "a user outside the authorization block", embedded.Config{Options: func(o *server.Options) {
+			configure(o)
+			o.Users = append(o.Users, &server.User{Username: "u", Password: "p"})
+		}}, embedded.ErrConfig)
+	}
+}
