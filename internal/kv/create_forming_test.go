@@ -1,0 +1,34 @@
+package kv_test
+
+import (
+	"encoding/json"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// A cluster that is still adding its voters refuses three replicas in the same words as one that
+// has only two servers. The bucket may fall back to one replica only if the refusal lasts.
+func TestCreateWhileTheClusterForms(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		began := time.Now()
+		fellBack := make(chan time.Duration, 1)
+		report := sync.OnceFunc(func() { fellBack <- time.Since(began) })
+		s.Intercept("$JS.API.STREAM.CREATE.>", func(request []byte) []byte {
+			var cfg jetstream.StreamConfig
+			if json.Unmarshal(request, &cfg) == nil && cfg.Replicas == 1 {
+				report()
+			}
+			return []byte(`{"error":{"code":400,"err_code":10005,"description":"no suitable peers for placement"}}`)
+		})
+
+		newHandle(t, s.Connect(), autoReplicas).Open(natstest.Within(t, time.Minute))
+		if got := natstest.Await(t, "a request for one replica", fellBack); got < 2*time.Second || got > 4*time.Second {
+			t.Errorf("the bucket falls back to one replica after %v, want about 3s", got)
+		}
+	})
+}
