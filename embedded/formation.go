@@ -108,8 +108,14 @@ func (s *Server) describeMissing(ctx context.Context, srv *server.Server) string
 	if len(s.cfg.Hub) > 0 {
 		addrs, what = s.cfg.Hub, "a hub"
 	}
-	silent := unreachableAddrs(ctx, addrs)
 	here := connectedPeers(srv)
+
+	// A server with TLS logs each test connection as an error, so dial only if one is missing.
+	var silent []string
+	if len(s.cfg.Hub) > 0 || len(here)+1 < len(addrs) {
+		silent = unreachableAddrs(ctx, addrs)
+	}
+
 	switch {
 	case len(s.cfg.Hub) > 0 && len(silent) == len(addrs):
 		return what + " at " + strings.Join(silent, ", ")

@@ -243,7 +243,7 @@ func copyStream(ctx context.Context, name string, from, to *nats.Conn) error {
 }
 
 // retryPlacement retries f while the servers refuse to place a stream because they consider their peers
-// offline. That happens for a moment after they have connected to each other.
+// offline, or have not added them as voters yet. That happens for a moment after they have connected.
 func retryPlacement(ctx context.Context, f func() error) error {
 	limit := time.NewTimer(placementTimeout)
 	defer limit.Stop()
@@ -252,7 +252,7 @@ func retryPlacement(ctx context.Context, f func() error) error {
 	for {
 		err := f()
 		refused, ok := errors.AsType[*jetstream.APIError](err)
-		if !ok || refused.ErrorCode != codeNoPeers || !strings.Contains(refused.Description, "offline") {
+		if !ok || refused.ErrorCode != codeNoPeers || strings.Contains(refused.Description, "storage") {
 			return err
 		}
 		select {

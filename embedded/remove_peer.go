@@ -25,20 +25,22 @@ func SystemUser(path string) (nats.Option, error) {
 		return nil, fmt.Errorf("%w: credentials: %w", ErrConfig, err)
 	}
 
-	trusted := func() (*x509.CertPool, error) {
-		pool, err := x509.SystemCertPool() // the servers may have certificates of their own
-		if err != nil {
-			pool = x509.NewCertPool()
-		}
-		pool.AppendCertsFromPEM([]byte(c.CA))
-		return pool, nil
+	user := nats.UserInfo(servercreds.SystemUser, c.System)
+	if !c.HasAuthority() {
+		return user, nil
 	}
+
+	trusted, err := x509.SystemCertPool() // the servers may have certificates of their own
+	if err != nil {
+		trusted = x509.NewCertPool()
+	}
+	trusted.AppendCertsFromPEM([]byte(c.CA))
 	return func(o *nats.Options) error {
 		hasAuthorities := o.RootCAsCB != nil || o.TLSConfig != nil && o.TLSConfig.RootCAs != nil
-		if c.HasAuthority() && !hasAuthorities {
-			o.RootCAsCB = trusted
+		if !hasAuthorities {
+			o.RootCAsCB = func() (*x509.CertPool, error) { return trusted, nil }
 		}
-		return nats.UserInfo(servercreds.SystemUser, c.System)(o)
+		return user(o)
 	}, nil
 }
 

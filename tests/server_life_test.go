@@ -66,6 +66,12 @@ func bootOneByOne(c *serverCluster) {
 	c.awaitReady()
 	c.load.start()
 	c.run("status")
+
+	c.load.awaitProgress()
+	_, stored := c.load.history()
+	for _, h := range c.hosts {
+		natstest.Eventually(c.t, "a replica on "+h.name, func() bool { return h.hasOnDisk(stored[0]) })
+	}
 }
 
 // deployWithNewHostNames drops --name, with which the servers got the default names of the hosts a,
@@ -106,7 +112,18 @@ func crashAllServers(c *serverCluster) {
 	c.startAll()
 }
 
-func emptyEachDisk(c *serverCluster) { c.roll(c.emptyStore) }
+func emptyEachDisk(c *serverCluster) {
+	_, stored := c.load.history()
+	for _, h := range c.hosts {
+		c.stop(h)
+		c.emptyStore(h)
+		c.start(h)
+		c.awaitProbe(h, "/readyz")
+		if !h.hasOnDisk(stored[0]) {
+			c.t.Errorf("%s is ready without its data", h.name)
+		}
+	}
+}
 
 func growToFive(c *serverCluster) {
 	c.start(c.addHost("d-6222"), c.addHost("e-6222"))

@@ -8,6 +8,8 @@
 //	/readyz                     200 while the process can do its work, else 503 with one reason per line
 //	/leader?election=billing    200 on the leader, 503 on all other processes
 //
+// A process that embeds its server uses a [Process] instead, which responds before the node exists.
+//
 // # Guarantees
 //
 // Every check is answered from memory and never blocks. /livez does not depend on NATS, so an outage does
