@@ -28,6 +28,8 @@ func (n *Node) start() {
 		n.wg.Go(n.reportOverdueWork)
 		n.wg.Go(n.watchBucketConfig)
 	}
+	first, _ := n.members.View()
+	n.wg.Go(func() { n.watchDepartures(first) })
 	if !n.transport.inbound.off {
 		n.wg.Go(n.watchStreamWriters)
 		n.wg.Go(n.watchUnreadInbox)
@@ -50,7 +52,8 @@ func (n *Node) asyncError(err error, sub *nats.Subscription) {
 			"pid", n.cfg.PID, "err", conn.ErrSubscriptions)
 	case errors.Is(err, nats.ErrPermissionViolation):
 		op, subject := conn.Violation(err)
-		if op == "subscribe" { // this can happen after a reconnect, when no call returns the error
+		// This can happen after a reconnect, when no call returns the error. An alias is optional.
+		if op == "subscribe" && !n.subjects.IsAlias(subject) {
 			n.cfg.Logger.Warn("the server refused a subscription, so this process misses its messages; check the user's permissions",
 				"pid", n.cfg.PID, "err", &PermissionError{Op: op, Subject: subject})
 		}
@@ -90,6 +93,9 @@ func (n *Node) watchConn(cn *conn.Conn) {
 				n.events.add(Event{Kind: Reconnected})
 				n.evidence.Reconnected()
 				n.transport.outcomes.handleReconnect()
+				if cn == n.conn {
+					n.reportAbandonedConn()
+				}
 				n.session.RenewNow()
 				n.bucket.ResyncWatches()
 			case nats.CLOSED:

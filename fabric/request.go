@@ -20,6 +20,8 @@ import (
 //   - [ErrInboxFull]: the receiver rejected the request because its inbox was full.
 //   - [*RemoteError]: the receiver's handler returned an error.
 //   - [ErrTooLarge]: the request is too large, or the reply is larger than this node's [Inbox].Bytes.
+//   - [ErrUnknownOutcome]: the receiver has left without replying. After a crash, Request waits for
+//     its deadline instead, because a receiver that is only paused may still reply.
 //   - the cause of ctx's end or, if ctx has no deadline, [context.DeadlineExceeded] after
 //     [DefaultRequestTimeout]. The receiver may or may not have got the request. A reply that is lost with
 //     a broken connection also leads to this error.
@@ -47,7 +49,7 @@ func (out *outbound) request(ctx context.Context, m *Message) (*Message, error) 
 	}
 	var reply *Message
 	if err == nil {
-		reply, err = out.roundTrip(ctx, d, m)
+		reply, err = out.roundTrip(ctx, d, nil, m)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("request to %s: %w", m.target(), err)
@@ -55,8 +57,9 @@ func (out *outbound) request(ctx context.Context, m *Message) (*Message, error) 
 	return reply, nil
 }
 
-// roundTrip sends the request m to d, and returns the reply.
-func (out *outbound) roundTrip(ctx context.Context, d *publish.Dest, m *Message) (*Message, error) {
+// roundTrip sends the request m to d, and returns the reply. If alias is not nil, d is a service,
+// and the request goes to alias first.
+func (out *outbound) roundTrip(ctx context.Context, d, alias *publish.Dest, m *Message) (*Message, error) {
 	late, err := out.draining.beginCall(ctx)
 	if err != nil {
 		return nil, err
@@ -70,10 +73,19 @@ func (out *outbound) roundTrip(ctx context.Context, d *publish.Dest, m *Message)
 	if o.ID == 0 {
 		o.ID = out.ids.Add(1)
 	}
-	a, err := out.requestOnce(ctx, d, &o, began)
+
+	// A request is only sent again if it certainly was not handled, so never after a timeout.
+	a, err := out.requestOnce(ctx, cmp.Or(alias, d), &o, began)
+	switch {
+	case alias != nil && a.Err == call.ErrBounced:
+		a, err = out.requestOnce(ctx, d, &o, began)
+	case alias != nil && a.Kind == wire.KindFull:
+		a, err = out.retryAnycast(ctx, alias, &o, began, a)
+	}
 	if a.Kind == wire.KindFull && d.Service != "" {
 		a, err = out.retryAnycast(ctx, d, &o, began, a)
 	}
+
 	switch {
 	case err != nil:
 		return nil, err

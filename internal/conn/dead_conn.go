@@ -2,6 +2,7 @@ package conn
 
 import (
 	"errors"
+	"io"
 	"net"
 	"os"
 	"sync/atomic"
@@ -33,9 +34,19 @@ func (c *livenessConn) Read(p []byte) (int, error) {
 	if silent {
 		c.abort()
 	}
+
+	closedByClient := errors.Is(err, net.ErrClosed) || errors.Is(err, io.ErrClosedPipe) // as after nats.go's own pings
+	if silent || closedByClient {
+		c.gate.abandoned.Store(true)
+	}
 	c.bytesSincePing.Store(0)
 	return n, err
 }
+
+// TakeAbandoned reports whether, since the last call, this process has given up a socket that the
+// server had not closed. The server may then still have its subscriptions. For a borrowed connection
+// that is unknown, so the result is true.
+func (c *Conn) TakeAbandoned() bool { return !c.Owned || c.gate.abandoned.Swap(false) }
 
 // readWithin reads into p. silent is true if nothing arrived within limit.
 func (c *livenessConn) readWithin(p []byte, limit time.Duration) (n int, silent bool, err error) {

@@ -25,6 +25,7 @@ type Gate struct {
 	mu          sync.Mutex      // guards the field below
 	resumed     chan struct{}   // closed when the dispatcher has emptied the channel; nil unless paused
 	paused      atomic.Bool     // a read is blocked
+	abandoned   atomic.Bool     // see Conn.TakeAbandoned
 	dialer      *fastFailDialer // nil if the program has its own dialer, or selects servers itself
 }
 
