@@ -56,6 +56,46 @@ func ExampleNode_JoinTopic() {
 	// "" from a: and one for you
 }
 
+// A component handles its topic without touching the inbox, which other components may read.
+func ExampleNode_HandleTopic() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	srv, err := embedded.Start(ctx, embedded.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer srv.Shutdown(ctx)
+	a, err := fabric.Join(ctx, fabric.Config{Cluster: "shop", PID: "a", URL: srv.ClientURL()})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer a.Leave(ctx)
+	b, err := fabric.Join(ctx, fabric.Config{Cluster: "shop", PID: "b", URL: srv.ClientURL()})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer b.Leave(ctx)
+
+	updates := make(chan string, 1)
+	go b.HandleTopic(ctx, "prices.fruit", 1, func(_ context.Context, m *fabric.Message) ([]byte, error) {
+		select {
+		case updates <- string(m.Data):
+		default:
+		}
+		return nil, nil
+	})
+
+	// A topic keeps no history, so b misses the updates from before it has subscribed.
+	for len(updates) == 0 {
+		if err := a.Publish(ctx, "prices.fruit", []byte("apples 3")); err != nil {
+			log.Fatal(err)
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	fmt.Println(<-updates)
+	// Output: apples 3
+}
+
 // A request to a service goes to one of those who serve it.
 func ExampleNode_Anycast() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

@@ -1,0 +1,56 @@
+package fabric
+
+import (
+	"testing"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/wire"
+)
+
+func TestAliasVersion(t *testing.T) {
+	expired := roster.Departure{PID: "x", Inc: 3, Failed: true}
+	for name, row := range map[string]struct {
+		member roster.Member
+		gone   roster.Departure
+		want   bool
+	}{
+		"expired lease":            {roster.Member{Level: 6}, expired, true},
+		"leave":                    {roster.Member{Level: 6}, roster.Departure{PID: "x"}, false},
+		"closed connection":        {roster.Member{Level: 6}, roster.Departure{PID: "x", Failed: true, By: roster.Closed}, false},
+		"old member":               {roster.Member{Level: 5}, expired, false},
+		"old member without inbox": {roster.Member{Level: 5, NoInbox: true}, expired, true},
+	} {
+		got := aliasVersionOf(&roster.View{Members: []*roster.Member{&row.member}, Gone: []roster.Departure{row.gone}})
+		if got != "" != row.want {
+			t.Errorf("%s: version %q, want one: %v", name, got, row.want)
+		}
+	}
+}
+
+func TestGoldenMessagingOfLevel6(t *testing.T) {
+	g := natstest.OpenGolden(t, "level6/messaging.txt")
+	s := wire.NewSubjects("c1", "test", "a")
+	version := aliasVersionOf(&roster.View{
+		Members: []*roster.Member{{PID: "a", Inc: 7, Level: 6, More: []byte(`{"abandoned_conns":2}`)}, {PID: "b", Inc: 8, Level: 6}},
+		Gone:    []roster.Departure{{PID: "w", Inc: 5, Failed: true}, {PID: "x", Inc: 3, Failed: true}, {PID: "y", Inc: 4}},
+	})
+	for want, subject := range map[string][]byte{
+		"orders.created": g.Bytes("topic", []byte(s.Topic("orders.created"))),
+		"stock.eu":       g.Bytes("alias", []byte(s.Service(wire.ServiceAlias("stock.eu", version)))),
+	} {
+		tag := wire.Tag{Kind: wire.KindRequest, ID: 1, Nonce: wire.Random(wire.NonceLen), Secret: wire.Random(wire.SecretLen)}
+		m := &nats.Msg{Subject: string(subject), Reply: string(tag.Append([]byte(s.Reply("a", wire.Nobody))))}
+		if got := decodeTraffic(s, m)[0]; got.Name != want || got.Invalid != "" {
+			t.Errorf("a tap shows %s as %+v, want the name %s", subject, got, want)
+		}
+	}
+
+	g.Bytes("names", []byte(wire.TypeAliasPing+" "+wire.HeaderGroupOwner))
+	want := wire.Vitals{Unread: true}
+	if got, ok := wire.ParseVitals(g.Bytes("vitals", want.Append(nil))); !ok || got != want {
+		t.Errorf("vitals are read as %+v, %v, want %+v", got, ok, want)
+	}
+}
