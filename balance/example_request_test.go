@@ -19,7 +19,7 @@ import (
 //
 // Keys must not wait for each other. If ada's handler waits for bob while bob's waits for ada, or a handler sends a
 // request to its own key, they block until the requests time out. Here only customers send, and only to the shop.
-func ExampleRequestKey() {
+func ExampleKeyOf() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	srv, err := embedded.Start(ctx, embedded.Config{})
@@ -32,13 +32,11 @@ func ExampleRequestKey() {
 		log.Fatal(err)
 	}
 	defer node.Leave(ctx)
-	group, err := balance.Join(ctx, node, balance.Config{Group: "accounts", Partitions: 64})
-	if err != nil {
-		log.Fatal(err)
-	}
 
+	var group *balance.Group
 	var balances sync.Map // of *int, by account
-	handle := func(ctx context.Context, account string, m *fabric.Message) ([]byte, error) {
+	handle := func(ctx context.Context, m *fabric.Message) ([]byte, error) {
+		account := balance.KeyOf(m)
 		stored, _ := balances.LoadOrStore(account, new(int))
 		money := stored.(*int)
 		verb, amount, _ := strings.Cut(string(m.Data), " ")
@@ -56,7 +54,10 @@ func ExampleRequestKey() {
 		return fmt.Append(nil, account, " has ", *money), nil
 	}
 	// A handler keeps its worker while it waits, so allow more workers than payments can be in flight.
-	go node.HandleByKey(ctx, 64, balance.RequestKey, group.Handler(handle, nil))
+	group, err = balance.Join(ctx, node, balance.Config{Group: "accounts", Partitions: 64, OnRequest: handle, RequestWorkers: 100})
+	if err != nil {
+		log.Fatal(err)
+	}
 
 	for _, r := range [][2]string{{"ada", "add 100"}, {"ada", "pay 30"}, {"shop", "add 0"}} {
 		reply, err := group.Request(ctx, r[0], []byte(r[1]))
@@ -85,13 +86,12 @@ func ExampleObserve() {
 		log.Fatal(err)
 	}
 	defer owner.Leave(ctx)
-	group, err := balance.Join(ctx, owner, balance.Config{Group: "accounts", Partitions: 64})
-	if err != nil {
+	handle := func(_ context.Context, m *fabric.Message) ([]byte, error) {
+		return []byte(balance.KeyOf(m) + " has 100"), nil
+	}
+	if _, err := balance.Join(ctx, owner, balance.Config{Group: "accounts", Partitions: 64, OnRequest: handle}); err != nil {
 		log.Fatal(err)
 	}
-	go owner.Handle(ctx, 1, group.Handler(func(_ context.Context, account string, _ *fabric.Message) ([]byte, error) {
-		return []byte(account + " has 100"), nil
-	}, nil))
 
 	client, err := fabric.Join(ctx, fabric.Config{Cluster: "bank", URL: srv.ClientURL(), Passive: true})
 	if err != nil {

@@ -40,6 +40,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	cfg := fabric.Config{Cluster: "shop", Env: os.Getenv("FABRIC_ENV"), PID: fabric.PID(os.Args[1]), Login: login.Find}
+	cfg.Inbox.OnFull = fabric.DropNewest // nothing reads the inbox, so senders must not wait for it
 	s, err := open(ctx, cfg, partitionCount)
 	if err != nil {
 		log.Fatal(err)
@@ -76,7 +77,8 @@ func open(ctx context.Context, cfg fabric.Config, partitions int) (*shop, error)
 	s.group, err = balance.Join(ctx, s.node, balance.Config{
 		Group: "carts", Partitions: partitions, FixedPartitions: true,
 		Mode: balance.StrictIndex, OnRevoke: s.save, OnAssign: s.load,
-		NotReady: true, // get no partitions before s.group is set
+		OnRequest: s.handle, // in order for one cart, and in parallel for different carts
+		NotReady:  true,     // get no partitions before s.group is set
 	})
 	if err == nil {
 		err = s.checkCount(ctx, partitions)
@@ -87,11 +89,6 @@ func open(ctx context.Context, cfg fabric.Config, partitions int) (*shop, error)
 	if err != nil {
 		return nil, errors.Join(err, s.node.Leave(ctx))
 	}
-	// The requests for one cart are handled in order, and different carts in parallel.
-	go func() {
-		// HandleByKey returns when the node has left.
-		_ = s.node.HandleByKey(s.node.Context(), 16, balance.RequestKey, s.group.Handler(s.handle, nil))
-	}()
 	return s, nil
 }
 
@@ -151,7 +148,8 @@ func (s *shop) load(ctx context.Context, partitions []int) {
 }
 
 // handle puts an item into a customer's cart. The group calls it only between load and save.
-func (s *shop) handle(_ context.Context, customer string, m *fabric.Message) ([]byte, error) {
+func (s *shop) handle(_ context.Context, m *fabric.Message) ([]byte, error) {
+	customer := balance.KeyOf(m)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	carts := s.carts[s.group.Partitions().Of(customer)]

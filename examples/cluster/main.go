@@ -86,6 +86,7 @@ func run(ctx context.Context, cfg embedded.Config, httpAddr string) error {
 		NATS:    []nats.Option{nats.InProcessServer(srv)},
 		Lease:   15 * time.Second, // outlasts an election among the servers
 		Logger:  cfg.Logger,
+		Inbox:   fabric.Inbox{Off: true}, // this program receives no messages
 	})
 	if err != nil {
 		return err

@@ -22,6 +22,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	cfg := fabric.Config{Cluster: "shop", Env: os.Getenv("FABRIC_ENV"), Login: login.Find}
+	cfg.Inbox.Off = true // this program receives no messages from other members
 	if err := run(ctx, cfg, backup); err != nil {
 		log.Fatal(err)
 	}

@@ -32,7 +32,7 @@ func parseFlags() config {
 
 	cfg.fabric = fabric.Config{
 		Cluster: "orders", Env: os.Getenv("FABRIC_ENV"), PID: fabric.PID(*pid),
-		Login: login.Find, Lease: *lease, Logger: slog.Default(),
+		Login: login.Find, Lease: *lease, Logger: slog.Default(), Inbox: fabric.Inbox{Off: true},
 	}
 	return cfg
 }
