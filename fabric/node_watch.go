@@ -96,7 +96,7 @@ func (n *Node) watchConn(cn *conn.Conn) {
 				if cn == n.conn {
 					n.reportAbandonedConn()
 				}
-				n.session.RenewNow()
+				n.session.Reconnected()
 				n.bucket.ResyncWatches()
 			case nats.CLOSED:
 				n.onConnClosed()
