@@ -166,6 +166,9 @@ func (m *member) routeRequests() {
 	}
 
 	handler := g.Handler(func(ctx context.Context, _ string, request *fabric.Message) ([]byte, error) {
+		if g.ctx.Err() != nil { // it has waited for its key, and the next owner can still handle it
+			return nil, &fabric.RemoteError{Code: wire.CodeNotOwner, Message: "this member is leaving the group"}
+		}
 		return onRequest(ctx, request)
 	}, nil)
 	m.wg.Go(func() { g.route.Handle(m.cfg.RequestWorkers, handler) })
