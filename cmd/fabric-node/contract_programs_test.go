@@ -72,7 +72,7 @@ func (c *contractCell) checkClosedOutput() {
 // checkWorkIsResumed checks that the work of host a, which has exited, counts as neither done nor failed.
 func (c *contractCell) checkWorkIsResumed() {
 	if c.isJob {
-		contains(c.t, "the job's runs", c.query("job show work"), "interrupted")
+		until(c.t, "interrupted", func() string { return c.query("job show work") })
 	}
 	c.writeCommand(workScript)
 	natstest.Check(c.t, os.MkdirAll(filepath.Join(c.dir, "first"), 0o700))

@@ -27,9 +27,10 @@ func (a *App) ShutDownIfOutputClosed() bool {
 	return true
 }
 
-// RefuseSuspension makes this process answer Ctrl-Z with a note from now on. A suspended wrapper
-// could not renew its lease, so another host would start while the command still runs.
-func (a *App) RefuseSuspension() {
+// OnSuspend makes Ctrl-Z call f instead of suspending this process. It cannot be undone, because Go
+// does not restore the default action of that signal.
+func (a *App) OnSuspend(f func()) {
+	a.onSuspend.Store(&f)
 	if a.signals != nil && sigSuspend != nil {
 		signal.Notify(a.signals, sigSuspend)
 	}

@@ -6,5 +6,3 @@ import "os"
 
 // sigSuspend is nil, because this system has no job control.
 var sigSuspend os.Signal
-
-func continuePipeline() {}

@@ -92,7 +92,7 @@ func Run(ctx context.Context, a *cli.App, spec Spec) Result {
 	}
 	log := a.Log.With("command", spec.Argv[0]).With(spec.LogAttrs...)
 
-	a.RefuseSuspension()
+	refuseSuspension(a)
 	forwarded, stopForwarding := notifyOfUserSignals()
 	defer stopForwarding()
 	stdin, closeStdin, err := asFile(log, spec.Stdin)

@@ -10,6 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 	"golang.org/x/term"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 )
 
 // A command has its own process group, so the terminal treats it as a background job, and the kernel pauses
@@ -60,7 +62,7 @@ func (c *child) lendTerminal(stop <-chan struct{}) (had bool) {
 }
 
 // handleStop lends the terminal to a command that is paused because it needs it. If the command was
-// suspended while it had the terminal, handleStop continues it: see cli.App.RefuseSuspension.
+// suspended while it had the terminal, handleStop continues it: see refuseSuspension.
 func (tty *terminal) handleStop(c *child) {
 	switch sig := stopSignal(c.pid); {
 	case sig == syscall.SIGTTIN, sig == syscall.SIGTTOU:
@@ -100,6 +102,25 @@ func (tty *terminal) takeBack() {
 		tty.lent = false
 		_ = unix.IoctlSetPointerInt(tty.fd, unix.TIOCSPGRP, unix.Getpgrp())
 		signal.Reset(syscall.SIGTTOU)
+	}
+}
+
+// refuseSuspension makes this process answer Ctrl-Z with a note from now on. A suspended wrapper
+// could not renew its lease, so another host would start while the command still runs.
+func refuseSuspension(a *cli.App) {
+	a.OnSuspend(func() {
+		a.NoteEvenIfQuiet("Ctrl-Z is ignored, because the lease would expire; to stop the command, use Ctrl-C")
+		continuePipeline()
+	})
+}
+
+// continuePipeline undoes Ctrl-Z for the other programs of a typed pipeline, such as tee. The shell
+// keeps waiting for this process, so the user could not continue them. A script that has started
+// this process stays suspended, because the shell has reported that.
+func continuePipeline() {
+	own, _ := unix.Getpgid(0)
+	if parents, err := unix.Getpgid(os.Getppid()); err == nil && parents != own {
+		_ = unix.Kill(0, unix.SIGCONT)
 	}
 }
 
