@@ -78,8 +78,8 @@ func (l *baseline) read(ctx context.Context, patterns ...string) ([]kv.Past, err
 	return append(discarded, recorded...), nil
 }
 
-// hadEnded reports whether an incarnation without a PID claim at the moment had ended before it, so
-// that its claim had expired. Otherwise the first recorded claim of its PID would be about its end.
+// hadEnded reports whether a process without a known PID claim at the moment had ended so long
+// before that its claim had expired. Otherwise the recorder has the claim that replaced it since.
 func (l *baseline) hadEnded(ctx context.Context, pid string) (bool, error) {
 	if !l.truncated || l.bucketErr != nil {
 		return false, nil

@@ -16,6 +16,7 @@ import (
 
 // A cluster cannot run in fake time, so a single server reports the replicas here.
 func TestLostReplicaIsAProblemOfItsServer(t *testing.T) {
+	natstest.Gate(t)
 	for _, stream := range []string{"KV_fab_shop_production", "fab_shop_production_mail"} {
 		for _, tt := range []struct {
 			silences []time.Duration // of the followers
@@ -55,6 +56,7 @@ func TestLostReplicaIsAProblemOfItsServer(t *testing.T) {
 }
 
 func TestAlertRulesForReplicas(t *testing.T) {
+	natstest.Gate(t)
 	t.Parallel()
 	healthy := []string{`connected{} 1x40`, `status_readable{} 1x40`}
 	lost := func(server, minutes string) string {

@@ -77,7 +77,8 @@ type StreamReset struct {
 // A StreamError is an error that keeps recurring in a member of a consumer group.
 type StreamError struct {
 	PID fabric.PID `json:"pid"`
-	// Operation is what fails: "read" for the stream, "output" for the output stream, or "progress" for the cursors.
+	// Operation is what fails: "read" for the stream, "output" for the output stream, "progress" for
+	// the cursors, or "dead_letter" for the stream of dead letters.
 	Operation string    `json:"operation"`
 	Text      string    `json:"text"`  // of the latest error; do not trust it as markup
 	Since     time.Time `json:"since"` // the first error, on the member's clock

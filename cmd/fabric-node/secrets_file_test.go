@@ -11,6 +11,7 @@ import (
 
 // Each setting that names a secret's file gets the secret itself.
 func TestSecretInPlaceOfItsFile(t *testing.T) {
+	natstest.Gate(t)
 	url := natstest.Start(t).URL()
 	t.Setenv("FABRIC_SERVER", url)
 	t.Setenv("NATS_URL", url)

@@ -17,7 +17,7 @@ var (
 	Readable       = &Family{Name: "status_readable", Help: "1 if this process could read the state of the whole fabric, else 0."}
 	Problems       = &Family{Name: "problems", Help: "Problems that fabric-node status shows, counting only root causes.", Labels: []string{"severity"}}
 	ProblemCodes   = &Family{Name: "problems_by_code", Help: "Problems that fabric-node status shows, including consequences. A code has a sample only while it occurs.", Labels: []string{"code"}}
-	ProblemObjects = &Family{Name: "problems_by_object", Help: "1 for each problem that fabric-node status shows, including consequences, for up to 100 objects per code. The object is the election, job, group, lock or member, and is empty for the whole fabric.", Labels: []string{"code", "severity", "object"}}
+	ProblemObjects = &Family{Name: "problems_by_object", Help: "1 for each problem that fabric-node status shows, including consequences, for up to 100 objects per code. The object is the election, job, group, lock, member or server, and is empty for the whole fabric.", Labels: []string{"code", "severity", "object"}}
 	Stalled        = &Family{Name: "stalled", Help: "1 while NATS does not accept writes, so that no member can renew its lease."}
 	Led            = &Family{Name: "election_led", Help: "1 if the election has a leader, 0 if its leader failed and no candidate has taken over. Absent for jobs and after a resignation.", Labels: []string{"election"}}
 	PreemptionLoop = &Family{Name: "election_preemption_loop", Help: "1 while a preferred candidate keeps taking over and failing. Absent otherwise.", Labels: []string{"election"}}
