@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -47,7 +48,10 @@ func TestWatchersCreateNothing(t *testing.T) {
 	t.Parallel()
 	url := "nats://" + natsServer(t, &server.Options{JetStream: true})
 	joinShop(t, url, "a")
-	fabrics := func() string { return expect(t, exit.OK, "fabrics", "-o", "ndjson", "-s", url).out }
+	storage := regexp.MustCompile(`"storage":{.*?}`) // changes with the member's renewals
+	fabrics := func() string {
+		return storage.ReplaceAllString(expect(t, exit.OK, "fabrics", "-o", "ndjson", "-s", url).out, "")
+	}
 	for _, line := range []string{"broadcast x", "publish prices x"} {
 		expect(t, exit.OK, append(strings.Fields(line), "-k", "shpo", "-s", url)...).stderr("shpo/production has no members: no member gets the message")
 	}

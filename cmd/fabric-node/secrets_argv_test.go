@@ -96,7 +96,7 @@ func TestFlagsTakeNoSecrets(t *testing.T) {
 	seen := 0
 	for _, cmd := range commandsBelow(newRoot(&cli.App{})) {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
-			if !secretFlagName.MatchString(f.Name) || f.Value.Type() == "bool" || f.Value.Type() == "int" {
+			if !secretFlagName.MatchString(f.Name) || f.Value.Type() == "bool" || f.Value.Type() == "int" || f.Value.Type() == "uint64" {
 				return
 			}
 			seen++
