@@ -43,6 +43,8 @@ type watchCache struct {
 
 	mu       sync.Mutex // guards the fields below
 	known    map[string]Entry
+	final    map[string]bool     // see Watch.SetFinal
+	notified time.Time           // when the feed last delivered a notification
 	toRead   map[string]Entry    // keys to read soon, each with the feed's notification or the zero Entry
 	feedSubs map[string]*feedSub // by key; the cache of a pattern has one, for the pattern
 }
@@ -62,7 +64,7 @@ type feedSub struct {
 func newWatchCache(b *Bucket, pattern string) *watchCache {
 	return &watchCache{
 		b: b, pattern: pattern, readNeeded: wake.NewSignal(),
-		known: map[string]Entry{}, toRead: map[string]Entry{}, feedSubs: map[string]*feedSub{},
+		known: map[string]Entry{}, final: map[string]bool{}, toRead: map[string]Entry{}, feedSubs: map[string]*feedSub{},
 	}
 }
 
@@ -149,6 +151,7 @@ func (c *watchCache) onFeedMsg(m *nats.Msg) {
 	e.setValue(m.Header, m.Data)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.notified = e.Seen
 	switch {
 	case rev <= c.known[e.Key].Rev:
 	case c.verifyByRead || m.Header[headerPages] != nil: // with pages, the message has only the first part of the value
@@ -167,6 +170,7 @@ func (c *watchCache) set(e Entry) {
 		return // closed meanwhile, or never watched
 	}
 	c.known[e.Key] = e
+	delete(c.final, e.Key)
 	for _, w := range watches {
 		w.markChanged(e.Key)
 	}

@@ -95,7 +95,7 @@ func (c *watchCache) readFewChanges(ctx context.Context) (entries []Entry, compl
 //
 // If too many keys change to read them one by one, the cache relies on the feed. It then rereads a key only
 // if the feed has not reported it for one resync interval, or for half the longest lease if that is longer.
-// Every session is renewed within that time.
+// Every session is renewed within that time, unless its process has ended: see [Watch.SetFinal].
 func (c *watchCache) keysToReread(l listing, read []Entry, began time.Time, complete, full bool) (keys []string) {
 	done := make(map[string]bool, len(read))
 	for _, e := range read {
@@ -108,6 +108,7 @@ func (c *watchCache) keysToReread(l listing, read []Entry, began time.Time, comp
 		k, known := c.known[key]
 		switch {
 		case done[key]:
+		case c.final[key] && k.Rev <= l.last && (complete || c.notified.After(lately)):
 		case !known, full && !k.Seen.After(c.lastFullResync),
 			complete && k.Stored.IsZero(), // the feed reported it, but the server has not confirmed it
 			!complete && (k.Rev > l.last || k.Seen.Before(lately)):

@@ -127,6 +127,7 @@ func (t *memberTracker) run(ctx context.Context, pids, sessions *kv.Watch, queue
 		changed = t.applyClaims(claims) || changed
 		seen, sessionsRead := sessions.Take()
 		changed = t.applySessions(seen) || changed
+		t.markEnded(slices.Concat(claims, seen), pids, sessions)
 		if !claimsRead || !sessionsRead {
 			continue
 		}
@@ -142,6 +143,19 @@ func (t *memberTracker) run(ctx context.Context, pids, sessions *kv.Watch, queue
 			t.nextExpiry = time.Now().Add(t.expireLeases(ctx))
 		}
 		timer.Reset(time.Until(t.startDueProbes(ctx)))
+	}
+}
+
+// markEnded tells the watches which PIDs of the changed entries are free, so that they do not keep
+// rereading their records. If such a PID is taken again, one notification of its claim or of any
+// renewal is enough to have both records reread.
+func (t *memberTracker) markEnded(changed []kv.Entry, pids, sessions *kv.Watch) {
+	for _, e := range changed {
+		pid := bucketkey.PIDOf(e.Key)
+		p := t.peers[pid]
+		ended := p != nil && !p.held && p.session.Rev < p.inc
+		pids.SetFinal(bucketkey.PIDClaim(pid), ended)
+		sessions.SetFinal(bucketkey.Session(pid), ended)
 	}
 }
 
