@@ -26,10 +26,10 @@ const (
 )
 
 // shouldConfirm reports whether a new request of b has found a record that may have stale entries. A record that has
-// come back is older than emptyTTL. To limit the cost for the owners, it is false until w.nextConfirm.
+// come back is older than EmptyTTL. To limit the cost for the owners, it is false until w.nextConfirm.
 func (w *worker) shouldConfirm(b batch) bool {
 	isNew := func(r *request) bool { return r.waiting() && !r.written }
-	return w.readAge > emptyTTL && len(w.record.Entries) <= maxConfirmedEntries && time.Now().After(w.nextConfirm) &&
+	return w.readAge > lockrecord.EmptyTTL && len(w.record.Entries) <= maxConfirmedEntries && time.Now().After(w.nextConfirm) &&
 		slices.ContainsFunc(b.active, isNew)
 }
 

@@ -40,7 +40,10 @@ type throttle struct {
 	withheld   int
 	baseline   time.Duration // the duration of the fastest recent request
 	baselineAt time.Time
-	revision   uint64 // the highest that a request has returned
+	// transit is the part of a request's duration that is put down to distance. It follows the baseline,
+	// but rises only while few requests are allowed, so that a queue that they cause is not taken for it.
+	transit  time.Duration
+	revision uint64 // the highest that a request has returned
 }
 
 func newThrottle() *throttle {
@@ -80,10 +83,21 @@ func (t *throttle) release(took time.Duration, succeeded bool, revision, ahead u
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.revision = max(t.revision, revision)
+	allowed := maxInFlight - t.withheld
 	if succeeded && (took <= t.baseline || time.Since(t.baselineAt) > baselineTTL) {
 		t.baseline, t.baselineAt = min(took, maxBaseline), time.Now()
+		if t.baseline < t.transit || allowed <= sharedInFlight {
+			t.transit = t.baseline
+		}
 	}
-	allowed, longQueue := maxInFlight-t.withheld, ahead > maxQueuedWrites
+
+	// The writes that the server has stored while the request was in transit have not delayed it.
+	queued := 0.0
+	if took > t.transit {
+		queued = float64(ahead) * float64(took-t.transit) / float64(took)
+	}
+	longQueue := queued > maxQueuedWrites
+
 	switch excess := took - t.baseline - maxQueueDelay; {
 	case excess > 0 && allowed > 1, longQueue && allowed > sharedInFlight:
 		t.withheld++

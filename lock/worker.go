@@ -30,13 +30,9 @@ import (
 //  5. After a write with an unknown outcome, a request is forgotten only when a later write is acknowledged, because
 //     the server then refuses the earlier one. Otherwise the earlier write could leave a holder that nobody releases.
 
-const (
-	// emptyTTL is the TTL of a record without entries. No other record expires.
-	emptyTTL = time.Second
-	// idleTimeout is how long a worker without requests keeps its copy of the record, which saves the next request a
-	// read. It is shorter than emptyTTL, after which the copy is useless.
-	idleTimeout = 500 * time.Millisecond
-)
+// idleTimeout is how long a worker without requests keeps its copy of the record, which saves the next
+// request a read. It is shorter than [lockrecord.EmptyTTL], after which the copy is useless.
+const idleTimeout = 500 * time.Millisecond
 
 // errMustRead makes a worker repeat a step, starting with a read.
 var errMustRead = errors.New("the cached record may be stale")
@@ -279,10 +275,7 @@ func (w *worker) write(ctx context.Context, self lockrecord.Owner, next lockreco
 	if wait := time.Until(b.delayUntil); wait > 0 && w.contention.conflicts < maxQuickRetries {
 		_ = pause.For(ctx, wait)
 	}
-	write := kv.Write{Key: w.key, Value: next.Encode(), GuardRev: w.revision}
-	if len(next.Entries) == 0 {
-		write.TTL = emptyTTL
-	}
+	write := next.Write(w.revision)
 	revision, err := w.writes.doWrite(ctx, func() (uint64, error) { return w.stored.Put(ctx, write) })
 	if err == nil || errors.Is(err, kv.ErrUnknown) || errors.Is(err, kv.ErrReplaced) {
 		for _, r := range b.active {

@@ -121,6 +121,9 @@ func Lock(hash string) string { return prefixLock + hash }
 // LockSweep exists for a while after a process has started to remove crashed processes from all locks.
 const LockSweep = prefixReserved + Everybody + ".lock-sweep"
 
+// BriefLockSweep is [LockSweep] for short-lived commands, whose sweeps may be incomplete.
+const BriefLockSweep = LockSweep + "-brief"
+
 // LockRevocation returns the key of the last request that the holders of a lock release it. hash is that of [Lock].
 func LockRevocation(hash string) string { return reserved(Everybody, "lock-revoke."+hash) }
 

@@ -97,3 +97,7 @@ func (s *Session) GuestWait(ctx context.Context) (time.Duration, error) {
 // Go runs f in a goroutine. When the session has left, the context of f is canceled, and Leave waits for f. If the
 // session has left already, Go calls f directly, so the caller must not hold a mutex that f needs.
 func (s *Session) Go(f func(ctx context.Context)) { s.spawn(func() { f(s.lifetime) }) }
+
+// ProvesOver reports whether claim, which was read from the key of a PID's claim, proves that the
+// incarnation inc of that PID is over.
+func ProvesOver(claim kv.Entry, inc uint64) bool { return isOver(claim, inc) }

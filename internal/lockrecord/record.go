@@ -6,10 +6,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
-	"errors"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -20,6 +17,9 @@ import (
 
 // MaxEntries limits the entries of one record, so that it stays far below [kv.MaxRecord].
 const MaxEntries = 1000
+
+// EmptyTTL is the TTL of a record without entries. No other record expires.
+const EmptyTTL = time.Second
 
 // hashBytes is the length of the hash in a key. Two names with the same hash would share a lock, which is safe.
 const hashBytes = 16
@@ -67,42 +67,14 @@ type Entry struct {
 	Since   int64 // when the slot was assigned or the waiter's request was made, in Unix seconds on the writer's clock; only for display
 }
 
-// MarshalText writes the fields of e, separated by spaces. That takes half the space of a JSON object, so a record
-// holds twice as many entries before it must be split into pages, which triples the cost of a write.
-func (e Entry) MarshalText() ([]byte, error) {
-	text := append(make([]byte, 0, len(e.PID)+48), e.PID...)
-	for _, n := range [...]uint64{e.Inc, e.ID, uint64(e.Limit), uint64(e.Slot), e.Arrival, uint64(e.Backlog), uint64(e.Since)} {
-		text = strconv.AppendUint(append(text, ' '), n, 10)
-	}
-	return text, nil
-}
-
-var errMalformed = errors.New("malformed entry")
-
-// UnmarshalText reads what MarshalText writes. It ignores further fields.
-func (e *Entry) UnmarshalText(text []byte) error {
-	pid, rest, _ := strings.Cut(string(text), " ")
-	var n [7]uint64
-	for i, bits := range [...]int{64, 64, 31, 31, 64, 31, 40} {
-		var field string
-		var err error
-		field, rest, _ = strings.Cut(rest, " ")
-		n[i], err = strconv.ParseUint(field, 10, bits)
-		if err != nil {
-			return errMalformed
-		}
-	}
-	*e = Entry{Owner: Owner{pid, n[0]}, ID: n[1], Limit: int(n[2]), Slot: int(n[3]), Arrival: n[4], Backlog: int(n[5]), Since: int64(n[6])}
-	return nil
-}
-
 // Parse parses the record in e. An absent or deleted key gives a record without entries. The error is a
 // [*kv.ForeignError].
 func Parse(e kv.Entry) (r Record, err error) {
 	if e.Value == nil {
 		return Record{Key: e.Key}, nil
 	}
-	if json.Unmarshal(e.Value, &r) != nil || r.Key != e.Key || r.First > e.Rev || !r.valid() {
+	r, err = decode(e.Value)
+	if err != nil || r.Key != e.Key || r.First > e.Rev || !r.valid() {
 		return Record{}, &kv.ForeignError{Key: e.Key}
 	}
 	r.First = cmp.Or(r.First, e.Rev)
@@ -119,10 +91,13 @@ func (r Record) valid() bool {
 	return len(r.Entries) <= MaxEntries
 }
 
-// Encode returns r as it is stored.
-func (r Record) Encode() []byte {
-	value, _ := json.Marshal(r) // cannot fail for strings and numbers
-	return value
+// Write returns the compare-and-set that replaces the record at revision with r.
+func (r Record) Write(revision uint64) kv.Write {
+	w := kv.Write{Key: r.Key, Value: r.Encode(), GuardRev: revision}
+	if len(r.Entries) == 0 {
+		w.TTL = EmptyTTL
+	}
+	return w
 }
 
 // Holders returns the entries that have a slot.

@@ -14,6 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/latest"
 	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/locksweep"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/wake"
 )
@@ -37,9 +38,10 @@ func (r *Roster) coordinate(until context.Context, g *lease.Grant) error {
 		})
 	}()
 	defer func() { cancel(); <-failed; failed <- nil }()
-	if r.cfg.Name == bucketkey.MembersRoster { // one process per fabric deletes orphaned pages of large records
+	if r.cfg.Name == bucketkey.MembersRoster { // one process per fabric deletes orphaned pages and abandoned locks
 		var sweep sync.WaitGroup
 		sweep.Go(func() { r.bucket.SweepUntil(ctx) })
+		sweep.Go(func() { locksweep.Sweeper{Session: r.cfg.Session, Logger: r.cfg.Logger}.Run(ctx) })
 		defer func() { cancel(); sweep.Wait() }()
 	}
 	removed := wake.NewSignal() // somebody may have removed the view

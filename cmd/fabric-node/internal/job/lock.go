@@ -78,6 +78,9 @@ func (s *supervisor) runLocked(ctx context.Context) error {
 	if err != nil {
 		return exit.Interrupted(ctx, err)
 	}
+	awaitSweep := s.startLockSweep(ctx)
+	defer awaitSweep()
+
 	release := func() {
 		if errors.Is(context.Cause(fabric.Held(held.Context())), lock.ErrLost) { // NATS is probably unreachable, so do not wait for it
 			s.member.ShortenLeaveTimeout()
