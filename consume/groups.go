@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -58,29 +57,20 @@ func ListGroups(ctx context.Context, node *fabric.Node) (groups []GroupInfo, err
 }
 
 func listGroups(ctx context.Context, node *fabric.Node) ([]GroupInfo, error) {
-	bucket := inside.Host(node).Session.Bucket()
-	keys, err := bucket.Keys(ctx, consumerecord.AllValues("*"))
+	candidates, err := consumerecord.ListCandidates(ctx, inside.Host(node).Session.Bucket())
 	if err != nil && !errors.Is(err, kv.ErrNoBucket) { // a fabric that does not exist has no groups
 		return nil, err
 	}
-	candidates := map[string]bool{} // balance groups store their values under the same prefix
-	for _, key := range keys {
-		if group, ok := consumerecord.GroupOfKey(key); ok {
-			candidates[group] = true
+
+	groups := make([]GroupInfo, len(candidates))
+	err = kv.Each(ctx, len(candidates), func(ctx context.Context, i int) (err error) {
+		groups[i], _, err = readGroup(ctx, node, candidates[i])
+		if err != nil && !errors.Is(err, ErrNoGroup) {
+			return fmt.Errorf("%s: %w", candidates[i], err)
 		}
-	}
-	groups := []GroupInfo{}
-	for _, group := range slices.Sorted(maps.Keys(candidates)) {
-		info, _, err := readGroup(ctx, node, group)
-		if errors.Is(err, ErrNoGroup) {
-			continue
-		}
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", group, err)
-		}
-		groups = append(groups, info)
-	}
-	return groups, nil
+		return nil
+	})
+	return slices.DeleteFunc(groups, func(g GroupInfo) bool { return g.Name == "" }), err
 }
 
 // readGroup returns the description of a group, and its values in the bucket.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -37,42 +36,67 @@ type storedProgress struct {
 // addStoredProgress completes the consumer groups whose partitions are not all covered by reports. It adds those that have
 // neither members nor reports.
 func (r *reader) addStoredProgress(ctx context.Context, f *Fabric) error {
-	cached := r.idleGroups
-	r.idleGroups = map[string]*storedProgress{}
+	progress, err := r.readStoredProgress(ctx, f)
+	if err != nil {
+		return err
+	}
+
 	for _, g := range f.Groups {
+		p := progress[g.Name]
+		if p == nil || !p.isConsumer {
+			continue
+		}
 		at := slices.IndexFunc(f.Streams, func(s Stream) bool { return s.Group == g.Name })
-		idle := g.Partitions && g.Strict && len(g.Members) == 0
-		moving := at >= 0 && (f.Streams[at].Members == 0 || f.Streams[at].partitions != 0 && f.Streams[at].partitions != g.Total)
-		if !idle && !moving {
-			continue
-		}
-		p := cached[g.Name]
-		if !idle || p == nil || p.epoch != g.Epoch {
-			stored, isConsumer, err := consumerecord.ReadGroup(ctx, r.bucket, g.Name)
-			if err != nil {
-				return fmt.Errorf("group %s: %w", g.Name, err)
-			}
-			p = &storedProgress{Group: stored, isConsumer: isConsumer, epoch: g.Epoch}
-		}
-		if idle { // the cursors cannot change before a member joins
-			r.idleGroups[g.Name] = p
-		}
-		if !p.isConsumer {
-			continue
-		}
 		if at < 0 {
 			at = len(f.Streams)
 			f.Streams = append(f.Streams, Stream{Name: p.Start.Stream, Group: g.Name, Stuck: []Stuck{}})
 		}
 		s := &f.Streams[at]
 		s.Skipped = p.Skips()
-		if idle {
+		if g.mayBeIdleConsumer() {
 			info, err := r.streamInfo(ctx, p)
 			s.setBacklog(p, info, err)
 		}
 	}
 	slices.SortFunc(f.Streams, func(a, b Stream) int { return strings.Compare(a.Group, b.Group) })
 	return nil
+}
+
+func (g *Group) mayBeIdleConsumer() bool { return g.Partitions && g.Strict && len(g.Members) == 0 }
+
+// readStoredProgress returns the progress of the groups that are idle or whose partitions are moving.
+func (r *reader) readStoredProgress(ctx context.Context, f *Fabric) (map[string]*storedProgress, error) {
+	progress, idleGroups := map[string]*storedProgress{}, map[string]*storedProgress{}
+	var unread []string
+	for _, g := range f.Groups {
+		at := slices.IndexFunc(f.Streams, func(s Stream) bool { return s.Group == g.Name })
+		idle := g.mayBeIdleConsumer()
+		moving := at >= 0 && (f.Streams[at].Members == 0 || f.Streams[at].partitions != 0 && f.Streams[at].partitions != g.Total)
+		if !idle && !moving {
+			continue
+		}
+
+		p := r.idleGroups[g.Name]
+		if !idle || p == nil || p.epoch != g.Epoch {
+			p = &storedProgress{epoch: g.Epoch}
+			unread = append(unread, g.Name)
+		}
+		progress[g.Name] = p
+		if idle { // the cursors cannot change before a member joins
+			idleGroups[g.Name] = p
+		}
+	}
+
+	stored, err := consumerecord.BulkReadGroups(ctx, r.bucket, unread)
+	if err != nil {
+		return nil, err
+	}
+	for name, g := range stored {
+		progress[name].Group = g
+		progress[name].isConsumer = true
+	}
+	r.idleGroups = idleGroups
+	return progress, nil
 }
 
 // errStreamUnavailable means that the state of a stream was not requested.

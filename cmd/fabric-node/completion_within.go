@@ -33,7 +33,7 @@ func listGroupMembers(group string) lister {
 }
 
 func listStuckMessages(group string) lister {
-	return fromStatus(func(f *status.Fabric) []string {
+	return fromStatus(status.PartGroups, func(f *status.Fabric) []string {
 		i := slices.IndexFunc(f.Streams, func(s status.Stream) bool { return s.Group == group })
 		if i < 0 {
 			return nil

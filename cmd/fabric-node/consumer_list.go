@@ -47,7 +47,7 @@ func listConsumerGroups(ctx context.Context, a *cli.App, node *fabric.Node) erro
 	if err != nil {
 		return err
 	}
-	f, err := a.ReadStatus(ctx, status.Config{Node: node})
+	f, err := a.ReadStatus(ctx, status.Config{Node: node, Only: status.Scope{Part: status.PartGroups}})
 	if err != nil {
 		return err
 	}

@@ -89,7 +89,7 @@ func showConsumer(ctx context.Context, a *cli.App, node *fabric.Node, g consume.
 
 // consumerProblems returns the problems that status reports for a group.
 func consumerProblems(ctx context.Context, a *cli.App, group string) []status.Problem {
-	f, err := a.ReadStatusOnce(ctx)
+	f, err := a.ReadPart(ctx, status.PartGroups, group)
 	if err != nil {
 		a.Log.Warn("the problems of the group are unknown", "err", err)
 		return nil

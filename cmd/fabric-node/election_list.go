@@ -21,7 +21,7 @@ only during a run.`,
   fabric-node election list -k shop -o json | jq -r '.elections[] | select(.pid == null).name'`,
 		Args: cli.Exactly(0, 0, ""),
 		RunE: a.OneShot(func(ctx context.Context, _ []string) error {
-			f, err := a.ReadStatusOnce(ctx)
+			f, err := a.ReadPart(ctx, status.PartElections, "")
 			if err != nil {
 				return err
 			}

@@ -63,7 +63,10 @@ func findElection(ctx context.Context, a *cli.App, name string) (*status.Fabric,
 	if err := cli.CheckNames("election", name); err != nil {
 		return nil, status.Election{}, err
 	}
-	f, err := a.ReadStatusOnce(ctx)
+	f, err := a.ReadPart(ctx, status.PartElections, name)
+	if err == nil && len(f.Elections) == 0 { // the error suggests a similar name
+		f, err = a.ReadPart(ctx, status.PartElections, "")
+	}
 	if err != nil {
 		return nil, status.Election{}, err
 	}

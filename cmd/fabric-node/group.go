@@ -30,7 +30,7 @@ func newGroupList(a *cli.App) *cobra.Command {
 		Example: `  fabric-node group list -k shop`,
 		Args:    cli.Exactly(0, 0, ""),
 		RunE: a.OneShot(func(ctx context.Context, _ []string) error {
-			f, err := a.ReadStatusOnce(ctx)
+			f, err := a.ReadPart(ctx, status.PartGroups, "")
 			switch {
 			case err != nil:
 				return err
@@ -114,7 +114,10 @@ func findGroup(ctx context.Context, a *cli.App, name string) (*status.Fabric, st
 	if err := cli.CheckNames("group", name); err != nil {
 		return nil, status.Group{}, err
 	}
-	f, err := a.ReadStatusOnce(ctx)
+	f, err := a.ReadPart(ctx, status.PartGroups, name)
+	if err == nil && len(f.Groups) == 0 { // the error suggests a similar name
+		f, err = a.ReadPart(ctx, status.PartGroups, "")
+	}
 	if err != nil {
 		return nil, status.Group{}, err
 	}

@@ -89,7 +89,7 @@ waiting messages.`,
 
 // readUnusedMailbox returns the mailbox of pid, or an error if there is none or its process is running.
 func readUnusedMailbox(ctx context.Context, a *cli.App, pid string) (status.Mail, error) {
-	f, err := a.ReadStatusOnce(ctx)
+	f, err := a.ReadPart(ctx, status.PartMail, "")
 	if err != nil {
 		return status.Mail{}, err
 	}

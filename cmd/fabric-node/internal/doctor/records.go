@@ -26,7 +26,7 @@ func (d *doctor) checkRecords(ctx context.Context) {
 	if err != nil {
 		now = time.Now()
 	}
-	entries, err := d.bucket.List(ctx, ">")
+	entries, err := d.bucket.BulkList(ctx, ">")
 	if err != nil {
 		d.Found.add("records", Unknown, cmp.Or(d.App.Hint(err), "try again"), "%v", err)
 		return
@@ -128,7 +128,7 @@ const slowElectionCount = 10_000
 func (d *doctor) checkElectionCount(entries []kv.Entry) {
 	n := 0
 	for _, e := range entries {
-		if bucketkey.IsElection(e.Key) {
+		if bucketkey.IsElection(e.Key) && !lease.IsDeletedClaim(e) {
 			n++
 		}
 	}

@@ -27,9 +27,13 @@ type runsObject struct {
 	Problems []status.Problem `json:"problems,omitempty"`
 }
 
-// readJobs returns all jobs and their problems.
-func readJobs(ctx context.Context, a *cli.App) (jobsObject, error) {
-	f, err := a.ReadStatusOnce(ctx)
+// readJobs returns the job name and its problems. If name is empty or not that of a job, it returns all
+// jobs, from which the caller can suggest a name.
+func readJobs(ctx context.Context, a *cli.App, name string) (jobsObject, error) {
+	f, err := a.ReadPart(ctx, status.PartElections, name)
+	if err == nil && name != "" && len(f.Jobs) == 0 {
+		f, err = a.ReadPart(ctx, status.PartElections, "")
+	}
 	if err != nil {
 		return jobsObject{}, err
 	}
@@ -69,7 +73,7 @@ func findJob(ctx context.Context, a *cli.App, name string) (runsObject, error) {
 	if err := cli.CheckNames("job", name); err != nil {
 		return runsObject{}, err
 	}
-	all, err := readJobs(ctx, a)
+	all, err := readJobs(ctx, a, name)
 	o := all.only(name)
 	if err == nil && o.Job == nil {
 		err = a.UnknownName("job", name, all.names())
@@ -85,7 +89,7 @@ func (o *runsObject) readRuns(ctx context.Context, a *cli.App) error {
 }
 
 func listJobs(ctx context.Context, a *cli.App) error {
-	o, err := readJobs(ctx, a)
+	o, err := readJobs(ctx, a, "")
 	switch {
 	case err != nil:
 		return err
@@ -151,7 +155,7 @@ func listRuns(ctx context.Context, a *cli.App, name string) error {
 	if err := cli.CheckNames("election", name); err != nil {
 		return err
 	}
-	all, err := readJobs(ctx, a)
+	all, err := readJobs(ctx, a, name)
 	o := all.only(name)
 	if err == nil {
 		err = o.readRuns(ctx, a)

@@ -47,6 +47,7 @@ without a change of holder. Processes whose lease has expired are left out.`,
 
 func listLocks(ctx context.Context, a *cli.App, cfg status.Config) error {
 	cfg.Ask, cfg.AllLocks = 0, true
+	cfg.Only = status.Scope{Part: status.PartLocks}
 	f, err := a.ReadStatus(ctx, cfg)
 	if err != nil {
 		return err
@@ -67,7 +68,7 @@ func listLocks(ctx context.Context, a *cli.App, cfg status.Config) error {
 	}
 	if len(o.Locks) == 0 {
 		a.Note("%s/%s has no locks in use", a.Opts.Cluster, a.Opts.Env)
-		if len(f.Elections) == 0 && f.Epoch == 0 {
+		if f.Level == 0 {
 			a.NoteOtherFabrics(ctx)
 		}
 		return nil

@@ -27,7 +27,7 @@ func runNow(ctx context.Context, a *cli.App, f flags, fs *pflag.FlagSet, name st
 	if len(argv) == 0 {
 		err := observeJob(ctx, a, name, func(e *election.Election, job election.Job) error {
 			if job.Since.IsZero() && len(job.Runs) == 0 {
-				all, err := readJobs(ctx, a)
+				all, err := readJobs(ctx, a, "")
 				return cmp.Or(err, a.UnknownName("job", name, all.names()))
 			}
 			if job.Since.IsZero() {
