@@ -12,17 +12,23 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A leaf node drops its link to the hub when a reply exceeds max_payload, as the list of these keys would.
-func TestLongKeyListBehindALeafNode(t *testing.T) {
+// startHubAndLeaf starts two servers with the smallest max_payload. The hub has the JetStream domain hub.
+func startHubAndLeaf(t *testing.T, tuneLeaf func(*server.Options)) (hub, leaf *natstest.Server) {
 	port := natstest.Must(natstest.FreePort())(t)
-	hub := natstest.Start(t, func(o *server.Options) {
+	hub = natstest.Start(t, func(o *server.Options) {
 		o.ServerName, o.JetStreamDomain, o.MaxPayload = "hub", "hub", 16<<10
 		o.LeafNode = server.LeafNodeOpts{Host: "127.0.0.1", Port: port}
 	})
-	leaf := natstest.Start(t, func(o *server.Options) {
+	leaf = natstest.Start(t, tuneLeaf, func(o *server.Options) {
 		o.ServerName, o.JetStream, o.MaxPayload = "leaf", false, 16<<10
 		o.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: []*url.URL{{Scheme: "nats-leaf", Host: fmt.Sprint("127.0.0.1:", port)}}}}
 	})
+	return hub, leaf
+}
+
+// A leaf node drops its link to the hub when a reply exceeds max_payload, as the list of these keys would.
+func TestLongKeyListBehindALeafNode(t *testing.T) {
+	hub, leaf := startHubAndLeaf(t, func(*server.Options) {})
 	near, far := newHandle(t, hub.Connect()), newHandle(t, leaf.Connect(), func(c *kv.Config) { c.Domain = "hub" })
 	open(t, near)
 	open(t, far)
