@@ -37,9 +37,9 @@ var (
 
 	// Locks have no label, because a program may use an unbounded number of names.
 	Locks           = &Family{Name: "locks", Help: "Locks that have a holder or a waiter. Beyond 1000, this includes locks that were released within the last second."}
-	LockHolders     = &Family{Name: "lock_holders", Help: "Holders of locks, counted in up to 1000 locks."}
-	LockWaiters     = &Family{Name: "lock_waiters", Help: "Callers that wait for a lock, counted in up to 1000 locks."}
-	LockLongestWait = &Family{Name: "lock_longest_wait", Unit: "seconds", Help: "How long the oldest request for a lock has waited, among up to 1000 locks, or 0 if none waits."}
+	LockHolders     = &Family{Name: "lock_holders", Help: "Holders of locks, possibly of a sample of 1000 locks."}
+	LockWaiters     = &Family{Name: "lock_waiters", Help: "Callers that wait for a lock, possibly of a sample of 1000 locks."}
+	LockLongestWait = &Family{Name: "lock_longest_wait", Unit: "seconds", Help: "How long the oldest request for a lock has waited, possibly in a sample of 1000 locks, or 0 if none waits."}
 
 	SeatsTaken   = &Family{Name: "seats_taken", Help: "Slots of lead --at-most that are in use.", Labels: []string{"limit"}}
 	SeatsWaiting = &Family{Name: "seats_waiting", Help: "Processes waiting for a slot of lead --at-most.", Labels: []string{"limit"}}
