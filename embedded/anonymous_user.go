@@ -6,13 +6,10 @@ package embedded
 import (
 	"cmp"
 	"crypto/rand"
-	"fmt"
 	"slices"
 
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nats-server/v2/server"
-
-	"github.com/natsfabric/natsfabric/internal/servercreds"
 )
 
 // inProcessUser takes the place of the anonymous user, and accepts only in-process connections.
@@ -30,27 +27,27 @@ func hasOnlySystemUsers(o *server.Options) bool {
 	return hasAuthentication(o) && !hasAuthentication(rest) && !slices.ContainsFunc(o.Accounts, isOther)
 }
 
-// addClientUsers admits the same clients as an authenticator does, beside the configured users.
-func addClientUsers(o *server.Options, creds *servercreds.File) {
-	o.Users = append(o.Users,
-		&server.User{Username: creds.User, Password: creds.Password},
-		&server.User{
-			Username:               inProcessUser,
-			Password:               rand.Text(),
-			AllowedConnectionTypes: map[string]struct{}{jwt.ConnectionTypeInProcess: {}},
-		},
-	)
-	o.NoAuthUser = inProcessUser
-}
-
-// checkNoAnonymousUser compares the options before and after server.NewServer, and so does not
-// depend on predicting when nats-server adds its user.
-func (cfg Config) checkNoAnonymousUser(before, after *server.Options) error {
-	added := after.NoAuthUser != before.NoAuthUser
-	checkedOtherwise := after.CustomClientAuthentication != nil || requiresClientCert(after.TLSConfig) && !after.AllowNonTLS
-	if !added || checkedOtherwise || cfg.Insecure {
-		return nil
+// newServer is server.NewServer, except that only in-process clients may be anonymous if nats-server
+// adds its user. It also returns the options that the server uses. When nats-server adds the user
+// depends on a private option, so newServer finds out by creating a server.
+func (cfg Config) newServer(want *server.Options) (*server.Server, *server.Options, error) {
+	o := want.Clone()
+	srv, err := server.NewServer(o)
+	added := o.NoAuthUser != want.NoAuthUser
+	checkedOtherwise := o.CustomClientAuthentication != nil || requiresClientCert(o.TLSConfig) && !o.AllowNonTLS
+	mayBeOpen := cfg.Insecure && cfg.Credentials == ""
+	if err != nil || !added || checkedOtherwise || mayBeOpen {
+		return srv, o, err
 	}
-	return fmt.Errorf("%w: nats-server would accept anonymous clients, because the system account is the only account; "+
-		"declare the other users in the authorization block of a configuration file, or set Insecure", ErrConfig)
+	srv.Shutdown()
+
+	o = want.Clone()
+	o.NoAuthUser = inProcessUser
+	o.Users = append(o.Users, &server.User{
+		Username:               inProcessUser,
+		Password:               rand.Text(),
+		AllowedConnectionTypes: map[string]struct{}{jwt.ConnectionTypeInProcess: {}},
+	})
+	srv, err = server.NewServer(o)
+	return srv, o, err
 }

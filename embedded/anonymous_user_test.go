@@ -30,9 +30,14 @@ func TestOnlyASystemUser(t *testing.T) {
 		}
 
 		natstest.Dial(t, start(t, embedded.Config{Options: configure, Insecure: true}).Addr())
-		startError(t, "a user outside the authorization block", embedded.Config{Options: func(o *server.Options) {
+
+		withUser := start(t, embedded.Config{Options: func(o *server.Options) {
 			configure(o)
 			o.Users = append(o.Users, &server.User{Username: "u", Password: "p"})
-		}}, embedded.ErrConfig)
+		}})
+		natstest.Dial(t, withUser.Addr(), nats.UserInfo("u", "p"))
+		if _, err := nats.Connect(withUser.Addr()); !errors.Is(err, nats.ErrAuthorization) {
+			t.Errorf("%s and another user: an anonymous client gets %v, want %v", text, err, nats.ErrAuthorization)
+		}
 	}
 }

@@ -29,7 +29,7 @@ func (cfg Config) requireCredentials(o *server.Options, dir string) (*servercred
 		return nil, fmt.Errorf("%w: credentials: %w", ErrConfig, err)
 	}
 	if onlySystemUsers {
-		addClientUsers(o, c)
+		o.Users = append(o.Users, &server.User{Username: c.User, Password: c.Password})
 		return c, nil
 	}
 

@@ -14,8 +14,7 @@ func hasAuthentication(o *server.Options) bool { return requiresAuth(o) || o.NoA
 
 // requiresAuth reports whether the server refuses a client without credentials or a certificate.
 func requiresAuth(o *server.Options) bool {
-	admitsAnonymous := o.NoAuthUser != "" && o.NoAuthUser != inProcessUser
-	return !admitsAnonymous && (o.Username != "" || o.Authorization != "" ||
+	return o.NoAuthUser == "" && (o.Username != "" || o.Authorization != "" ||
 		len(o.Users) > 0 || len(o.Nkeys) > 0 || len(o.TrustedOperators) > 0 || len(o.TrustedKeys) > 0 ||
 		o.AuthCallout != nil || o.CustomClientAuthentication != nil ||
 		requiresClientCert(o.TLSConfig) && !o.AllowNonTLS)

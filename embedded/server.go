@@ -162,13 +162,9 @@ func (s *Server) newInstance(ctx context.Context) (*instance, error) {
 	if opts.JetStream && opts.JetStreamMaxStore == maxStore { // Options has not set a limit
 		opts.JetStreamMaxStore = capacity(s.store.dir, log)
 	}
-	srv, err := server.NewServer(opts)
+	srv, opts, err := s.cfg.newServer(opts)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
-	}
-	if err := s.cfg.checkNoAnonymousUser(s.opts, opts); err != nil {
-		srv.Shutdown()
-		return nil, err
 	}
 
 	if g, ok := s.opts.CustomClientAuthentication.(*authenticator); ok {
