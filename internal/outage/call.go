@@ -77,10 +77,15 @@ func (c Call) Explain(err *error) {
 	if *err == nil || c.ctx == nil {
 		return
 	}
-	if step, ok := errors.AsType[*Error](*err); ok { // an earlier step may have had an effect
-		step.noEffect = c.hadNoEffect()
+	if step, ok := errors.AsType[*Error](*err); ok {
+		// A nested call has failed, and an earlier step may have had an effect. But the cause of the
+		// context is the error of some other call, as with errgroup, and must not be changed.
+		if !errors.Is(context.Cause(c.ctx), step) && !c.hadNoEffect() {
+			step.noEffect = false
+		}
 		return
 	}
+
 	explained := errors.Is(*err, errdefs.ErrDisconnected) && !strings.Contains((*err).Error(), nats.ErrReconnectBufExceeded.Error())
 	if explained || !c.failedInOutage(*err) {
 		return

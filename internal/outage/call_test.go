@@ -47,3 +47,19 @@ func TestExplain(t *testing.T) {
 		}
 	}
 }
+
+func TestExplainLeavesCauseUnchanged(t *testing.T) {
+	for _, effect := range []Effect{NoEffect, PossibleEffect} {
+		ctx, cancel := context.WithCancelCause(t.Context())
+		call := NewMonitor(slog.New(slog.DiscardHandler)).Begin(ctx, effect)
+		want := effect != NoEffect
+		other := &Error{Err: context.DeadlineExceeded, noEffect: want}
+		cancel(other)
+
+		err := fmt.Errorf("call: %w", context.Cause(ctx))
+		call.Explain(&err)
+		if got := errors.Is(other, errdefs.ErrDisconnected); got != want {
+			t.Errorf("effect %d: the other call's error matches ErrDisconnected: %t, want %t", effect, got, want)
+		}
+	}
+}
