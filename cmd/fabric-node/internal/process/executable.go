@@ -27,6 +27,12 @@ func CheckExecutable(name string) error {
 	return checkInterpreter(name, path)
 }
 
+// A lateCheckError is an error of [CheckExecutable] just before a start. The check has passed at
+// start-up, so the file has changed since, and may already be repaired.
+type lateCheckError struct{ error }
+
+func (e lateCheckError) Unwrap() error { return e.error }
+
 // A StartHistory decides whether a wrapper retries a command that could not be started. It is safe for concurrent use.
 //
 // A deployment may remove a file for a moment, so the wrapper retries. But some faults pass [CheckExecutable], such as a script
@@ -39,8 +45,12 @@ func (h *StartHistory) Started() { h.started.Store(true) }
 
 // ShouldRetry reports whether to retry the command name, which could not be started because of err.
 func (h *StartHistory) ShouldRetry(name string, err error) bool {
+	if _, changed := errors.AsType[lateCheckError](err); changed || h.started.Load() {
+		return true
+	}
+
 	code := exit.Code(err)
-	return h.started.Load() || code != exit.NotExecutable && code != exit.NoCommand || CheckExecutable(name) != nil
+	return code != exit.NotExecutable && code != exit.NoCommand || CheckExecutable(name) != nil
 }
 
 func commandError(name string, err error) error {

@@ -5,6 +5,7 @@ package process
 import (
 	"errors"
 	"os"
+	"path/filepath"
 	"testing"
 )
 
@@ -33,5 +34,20 @@ func TestLineEndAfterAFlag(t *testing.T) {
 		if err := checkInterpreter("job", "job"); (err != nil) != refused {
 			t.Errorf("%q: checkInterpreter = %v, want a refusal: %t", line, err, refused)
 		}
+	}
+}
+
+// A deployment may finish between a failed start and the decision about its retry.
+func TestRepairedCommandIsRetried(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "work")
+	r, run := newRun(t, Spec{Argv: []string{path}})
+	run()
+	cause := r.result().Cause
+
+	if err := os.WriteFile(path, []byte("#!/bin/sh\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if !new(StartHistory).ShouldRetry(path, cause) {
+		t.Errorf("no retry after %v", cause)
 	}
 }
