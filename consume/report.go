@@ -60,7 +60,7 @@ func (c *Consumer) storeReport(ctx context.Context) {
 		c.cfg.Logger.Warn("other keys wait behind a stuck key; to let them continue, "+raiseLevelHint, "stream", c.cfg.Stream, "group", c.cfg.Group)
 	}
 	data, err := json.Marshal(r)
-	if err == nil && (!slices.Equal(data, c.lastReport.data) || time.Since(c.lastReport.at) > reportTTL/4) {
+	if err == nil && (!slices.Equal(data, c.lastReport.data) || time.Since(c.lastReport.at) > consumerecord.ReportRefreshInterval) {
 		err = updateRecord(ctx, c.bucket, r.Key, reportTTL, func([]byte) ([]byte, error) { return data, nil })
 		if err == nil {
 			c.lastReport.data, c.lastReport.at = data, time.Now()

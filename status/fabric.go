@@ -237,6 +237,8 @@ type Group struct {
 
 	lost   fabric.PID // a member that failed, if the group has no members left
 	moving bool       // indices have no holder only because their former holders are still finishing
+
+	viewAge time.Duration // how long the assignment has been unchanged
 }
 
 // A Holder is a member of a balance group.

@@ -29,6 +29,7 @@ func (s *snapshot) addGroups(f *Fabric) {
 		}
 		g := groupOf(name, placement.DivisionOf(v))
 		g.moving = s.isMoving(v)
+		g.viewAge = s.now.Sub(cmp.Or(s.groupViewStored[v.Key], s.now))
 		f.Groups = append(f.Groups, g)
 	}
 	slices.SortFunc(f.Groups, func(a, b Group) int { return strings.Compare(a.Name, b.Name) })

@@ -58,9 +58,10 @@ type Stream struct {
 	// LastReset is the last time that an operator moved the group to another position, or nil.
 	LastReset *StreamReset `json:"last_reset,omitempty"`
 
-	inOrder         bool // partitions are blocked because of the fabric's level
-	partitions      int  // how many partitions the reports cover; 0 if they do not say
-	losingWhileIdle bool // the stream has deleted unread messages since the last member left
+	inOrder         bool               // partitions are blocked because of the fabric's level
+	partitions      int                // how many partitions the reports cover; 0 if they do not say
+	losingWhileIdle bool               // the stream has deleted unread messages since the last member left
+	reported        map[fabric.PID]int // how many partitions each member reports on
 	memberLosses    []memberLoss
 	deleted         bool // the stream does not exist in the fabric's JetStream
 }
@@ -104,10 +105,12 @@ const maxStuckKeys = 20
 // needs f.Groups.
 func (f *Fabric) streamsOf(entries []kv.Entry) []Stream {
 	byGroup := map[string][]consumerecord.Report{}
+	stored := map[string]time.Time{} // by key
 	slices.SortFunc(entries, func(a, b kv.Entry) int { return cmp.Compare(a.Rev, b.Rev) })
 	for _, e := range entries {
 		if r, ok := consumerecord.ParseReport(e); ok {
 			byGroup[r.Group] = append(byGroup[r.Group], r)
+			stored[r.Key] = cmp.Or(e.Stored, f.Time)
 		}
 	}
 	streams := []Stream{}
@@ -120,6 +123,7 @@ func (f *Fabric) streamsOf(entries []kv.Entry) []Stream {
 			if f.reporterIsMember(r) {
 				s.Members++
 				s.addReport(r)
+				s.noteCoverage(r, f.Time.Sub(stored[r.Key]))
 			}
 		}
 		if s.Members == 0 {

@@ -34,7 +34,7 @@ type storedProgress struct {
 }
 
 // addStoredProgress completes the consumer groups whose partitions are not all covered by reports. It adds those that have
-// neither members nor reports.
+// no reports.
 func (r *reader) addStoredProgress(ctx context.Context, f *Fabric) error {
 	progress, err := r.readStoredProgress(ctx, f)
 	if err != nil {
@@ -64,7 +64,8 @@ func (r *reader) addStoredProgress(ctx context.Context, f *Fabric) error {
 
 func (g *Group) mayBeIdleConsumer() bool { return g.Partitions && g.Strict && len(g.Members) == 0 }
 
-// readStoredProgress returns the progress of the groups that are idle or whose partitions are moving.
+// readStoredProgress returns the progress of the groups that are idle, have no reports, or whose
+// partitions are moving.
 func (r *reader) readStoredProgress(ctx context.Context, f *Fabric) (map[string]*storedProgress, error) {
 	progress, idleGroups := map[string]*storedProgress{}, map[string]*storedProgress{}
 	var unread []string
@@ -72,17 +73,19 @@ func (r *reader) readStoredProgress(ctx context.Context, f *Fabric) (map[string]
 		at := slices.IndexFunc(f.Streams, func(s Stream) bool { return s.Group == g.Name })
 		idle := g.mayBeIdleConsumer()
 		moving := at >= 0 && (f.Streams[at].Members == 0 || f.Streams[at].partitions != 0 && f.Streams[at].partitions != g.Total)
-		if !idle && !moving {
+		silent := at < 0 && slices.ContainsFunc(g.Members, func(h Holder) bool { return f.mustReport(&g, h) })
+		cacheable := idle || silent // the cursors cannot change before a member joins or reports
+		if !cacheable && !moving {
 			continue
 		}
 
 		p := r.idleGroups[g.Name]
-		if !idle || p == nil || p.epoch != g.Epoch {
+		if !cacheable || p == nil || p.epoch != g.Epoch {
 			p = &storedProgress{epoch: g.Epoch}
 			unread = append(unread, g.Name)
 		}
 		progress[g.Name] = p
-		if idle { // the cursors cannot change before a member joins
+		if cacheable {
 			idleGroups[g.Name] = p
 		}
 	}

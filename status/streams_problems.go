@@ -33,6 +33,7 @@ func (f *Fabric) checkStreams() {
 			f.checkIdleStream(s, &f.Groups[at])
 		default:
 			f.checkActiveStream(s)
+			f.checkUnreported(s, &f.Groups[at])
 		}
 		if at >= 0 {
 			f.checkReset(s, &f.Groups[at])

@@ -8,6 +8,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/names"
 )
 
+// ReportRefreshInterval is how often a member stores its report even if that has not changed.
+const ReportRefreshInterval = 15 * time.Minute
+
 // A Report is what a member of a group of package consume says about its partitions. Package status shows it. No
 // decision depends on it.
 type Report struct {

@@ -1,0 +1,54 @@
+package status
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
+)
+
+const (
+	// reportTimeout is how long a member may take to report on the partitions of a new view.
+	reportTimeout = 30 * time.Second
+	// maxReportAge is the age from which a report no longer shows that its member consumes.
+	maxReportAge = consumerecord.ReportRefreshInterval + time.Minute
+	// reportedPartitionsLevel is the protocol level from which reports count their partitions.
+	reportedPartitionsLevel = 4
+)
+
+// noteCoverage records how many partitions a current member reports on, unless its report is too old.
+func (s *Stream) noteCoverage(r consumerecord.Report, age time.Duration) {
+	if s.reported == nil {
+		s.reported = map[fabric.PID]int{}
+	}
+	if age <= maxReportAge {
+		s.reported[fabric.PID(r.PID)] = r.Partitions
+	}
+}
+
+// mustReport reports whether h, a member of g, would have reported by now if g is a consumer group.
+func (f *Fabric) mustReport(g *Group, h Holder) bool {
+	m := f.Member(h.PID)
+	return g.Partitions && g.Strict && g.viewAge >= reportTimeout && m != nil && m.Level >= reportedPartitionsLevel
+}
+
+// checkUnreported reports partitions whose holder does not report on them. They count as held, so
+// nothing else shows that their messages wait.
+func (f *Fabric) checkUnreported(s *Stream, g *Group) {
+	var first fabric.PID
+	unreported := 0
+	for _, h := range activeHolders(*g) {
+		resetting := s.LastReset != nil && s.LastReset.Incomplete && s.LastReset.By == h.PID
+		if n := h.Count - s.reported[h.PID]; n > 0 && f.mustReport(g, h) && !resetting {
+			unreported += n
+			first = cmp.Or(first, h.PID)
+		}
+	}
+	if unreported == 0 || s.Error != nil { // CodeConsumerFailing names the cause
+		return
+	}
+
+	p := Problem{Severity: Warning, PID: first, Fix: "read the log of " + string(first) + ", and restart it to free its partitions"}
+	f.addStreamProblem(CodeConsumerUnreported, s, p, "has %d of %d partitions that no member reports on, so their messages may be waiting", unreported, g.Total)
+}
