@@ -161,6 +161,9 @@ var errReturnedEarly = errors.New("the function returned within a minute, althou
 // finish, its error does not mark the term as failed, because it probably only says how the work was interrupted.
 func (t *Term) reportResult(ctx context.Context, err error) {
 	unasked := ctx.Err() == nil && t.Valid()
+	if !unasked && !t.grant.Released() {
+		t.e.claim.MarkInterrupted()
+	}
 	if err == nil && unasked && t.e.cfg.Service && !t.grant.Stable() && !t.grant.Failed() {
 		t.Fail(errReturnedEarly)
 	}

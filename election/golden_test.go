@@ -61,6 +61,7 @@ func TestGoldenLevel6Health(t *testing.T) {
 	g.JSON("failing-job", natstest.Must(json.Marshal(job))(t))
 	claim := lease.ClaimRecord{Service: true, Stable: true, EarlierFailure: &lease.Failure{Text: "exit code 1", Count: 3, PID: "a"}}
 	g.JSON("service-claim", natstest.Must(json.Marshal(claim))(t))
+	checkGolden(t, g, "inherited-failure", lease.Failure{Text: "exit code 1", Count: 3, Inherited: true})
 	g.Bytes("cancel-action", []byte(actionrecord.CancelJob))
 }
 

@@ -208,7 +208,7 @@ type Election struct {
 	// PreemptionLoop is set while a preferred candidate keeps taking over and failing.
 	PreemptionLoop *PreemptionLoop `json:"preemption_loop,omitempty"`
 	// Failure is set if the work of a leader has failed, until another has led for a minute. Unless
-	// the election is a Service, a resignation clears it too.
+	// the election is a Service, work that ends by itself without an error clears it too.
 	Failure *Failure `json:"failure,omitempty"`
 
 	vacant     bool // a waiting candidate would have taken over by now

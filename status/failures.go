@@ -158,7 +158,7 @@ func (b *historyBuilder) emitFailingWork(before, v *roster.View, at time.Time) {
 
 // emitProgramFailure emits an event if the PID claim r says that its process has left because its program failed.
 func (b *historyBuilder) emitProgramFailure(r lease.PIDRecord, p kv.Past) {
-	if x := failureOf(r.PID, r.Failure); x != nil {
+	if x := failureOf(r.PID, r.Failure); x != nil && !r.Failure.Inherited {
 		b.emit(Event{Type: WorkFailed, Time: p.Stored, PID: x.PID, Incarnation: r.Inc, Reason: x.Text, Text: x.subject() + " failed: " + x.Text})
 	}
 }

@@ -250,7 +250,8 @@ func TestNewJobIsListed(t *testing.T) {
 		ctx := natstest.Within(t, 10*time.Second)
 		_ = e.Each(ctx, hourly{}, func(context.Context, *election.Term, time.Time) error { return nil })
 		natstest.Check(t, node.Leave(t.Context()))
-		for _, want := range []string{"no host follows the schedule of x, so it will not run", "x is overdue: its first run was due 1h ago"} {
+		const noHost = "no host follows the schedule of x, so it will not run"
+		for _, want := range []string{noHost, noHost + "x is overdue: its first run was due 1h ago"} {
 			f := natstest.Must(Read(t.Context(), Config{Cluster: "c", Conn: s.Connect()}))(t)
 			var got strings.Builder
 			for _, p := range f.Problems {

@@ -164,6 +164,33 @@ func TestPrometheusNamesOutages(t *testing.T) {
 	}
 }
 
+// A job that fails every minute raises one alert, which lasts through the next run and ends with a success.
+func TestPrometheusReportsAFailingJob(t *testing.T) {
+	natstest.Slow(t)
+	t.Parallel()
+	program := natstest.Program(t, "prometheus", "run .ci/promtool")
+	env := map[string]string{"FABRIC_SERVER": natstest.Start(t).URL(), "FABRIC_CLUSTER": "shop", "SCHEDULE": "* * * * *"}
+
+	// The job is idle for less time than the shortened rule waits, as with the shipped rule.
+	broken := tempFile(t, "broken", "")
+	script := "[ -e " + broken + " ] || exit 0; sleep 40; exit 1"
+	deployment{id: "sync", instance: "sync", program: []string{"sh", "-c", script}, env: env}.command(t, cronUnit).start()
+	web := deployment{id: "fabric-web", env: env}.command(t, webManifest).start().httpURL()
+	p := startPrometheus(t, program, web)
+
+	firing := func() string { return p.query(nameAlerts(`ALERTS{alertstate="firing"}`)) }
+	untilWithin(t, 3*time.Minute, "^job_failed$", firing)
+	for range 15 { // the next run is in progress
+		time.Sleep(time.Second)
+		if got := firing(); got != "job_failed" {
+			t.Fatalf("these alerts fire: %q, want job_failed", got)
+		}
+	}
+
+	natstest.Check(t, os.Remove(broken))
+	p.awaitHealthy()
+}
+
 // promtool accepts the shipped configuration, and the rules that it names.
 func TestPrometheusConfig(t *testing.T) {
 	promtool := natstest.Program(t, "promtool", "run .ci/promtool")

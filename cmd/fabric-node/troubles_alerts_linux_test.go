@@ -3,11 +3,11 @@ package main
 import (
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 var sample = regexp.MustCompile(`(?m)^(natsfabric_\w+\{.*)\} (\S+)$`)
@@ -38,42 +38,9 @@ func (n *troubleFabric) hasPromtool() bool {
 	return err == nil
 }
 
-// nameAlerts groups the alerts of a query by their problem code or, if they have none, by their name without its prefix.
-func nameAlerts(query string) string {
-	return `group by (name) (label_replace(label_replace(` + query + `, "name", "$1", "alertname", "Natsfabric(.+)"), "name", "$1", "code", "(.+)"))`
-}
-
-// evaluateAlerts gives promtool one scrape for each minute. Its output has "SUCCESS" if the query returns just the
-// named alerts at the time of the last scrape.
+// evaluateAlerts takes one scrape for each minute, and checks the query at the time of the last.
 func (n *troubleFabric) evaluateAlerts(scrapes []map[string]float64, query, names string) string {
-	var test strings.Builder
-	fmt.Fprintf(&test, "rule_files: [%q]\n", must(filepath.Abs(filepath.Join("..", "..", "deploy", "monitoring", "alerts.yml"))))
-	test.WriteString("tests:\n- interval: 1m\n  input_series:\n")
-	written := map[string]bool{}
-	for _, scrape := range scrapes {
-		for series := range scrape {
-			if !written[series] {
-				written[series] = true
-				fmt.Fprintf(&test, "  - {series: '%s', values: '%s'}\n", series, seriesValues(scrapes, series))
-			}
-		}
-	}
-	fmt.Fprintf(&test, "  promql_expr_test:\n  - expr: %s\n    eval_time: %dm\n    exp_samples:\n", nameAlerts(query), len(scrapes)-1)
-	for name := range strings.FieldsSeq(names) {
-		fmt.Fprintf(&test, "    - {labels: '{name=\"%s\"}', value: 1}\n", name)
-	}
-	out, _ := exec.Command("promtool", "test", "rules", tempFile(n.t, "test.yml", test.String())).CombinedOutput()
-	return string(out)
-}
-
-// seriesValues returns the values of a series in promtool's notation.
-func seriesValues(scrapes []map[string]float64, series string) string {
-	return strings.Join(namesOf(scrapes, func(scrape map[string]float64) string {
-		if value, ok := scrape[series]; ok {
-			return fmt.Sprintf("%f", value)
-		}
-		return "stale"
-	}), " ")
+	return evaluateAlerts(n.t, time.Minute, scrapes, alertCheck{time.Duration(len(scrapes)-1) * time.Minute, query, names})
 }
 
 // alerts waits until promtool says that just these alerts fire if the metrics of all living processes stay as they are for

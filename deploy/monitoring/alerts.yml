@@ -51,10 +51,19 @@ groups:
           summary: '{{ with $labels.object }}{{ . }} in {{ end }}{{ $labels.fabric }} has {{ with $labels.code }}the problem {{ . }}{{ else }}a problem{{ end }}'
           runbook_url: *entry
           next: &status 'fabric-node status -k {{ reReplaceAll "/" " -e " $labels.fabric }}'
+      # Only a running member reports failing workers and stuck keys. So these two problems count for another two minutes,
+      # a stuck key only around a time without members. Otherwise each restart of the member would restart the wait.
       - alert: NatsfabricWarning
         expr: |
           (
-            max by (fabric, code, object) (natsfabric_problems_by_object{severity="warning"})
+            max by (fabric, code, object) (
+              natsfabric_problems_by_object{severity="warning"}
+              or max_over_time(natsfabric_problems_by_object{severity="warning", code="work_failing"}[2m])
+              or (
+                max_over_time(natsfabric_problems_by_object{severity="warning", code="consumer_stuck"}[2m])
+                and on (fabric, object) max_over_time(natsfabric_problems_by_object{code="consumer_no_members"}[1m])
+              )
+            )
             or (max by (fabric) (natsfabric_problems{severity="warning"}) > 0 unless on (fabric) natsfabric_problems_by_object)
           ) unless on (fabric) fabric_code:natsfabric_outage:max
         for: 5m

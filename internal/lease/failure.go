@@ -27,6 +27,9 @@ type Failure struct {
 	Count int    `json:"count,omitempty"` // not in a session, where each change would cost a new view
 	PID   string `json:"pid,omitempty"`   // in the claim of an election: the leader that failed last
 	Group string `json:"group,omitempty"` // in a session: the group of the work, if it has one
+	// Inherited is set in the claim of a PID if the failure is that of an earlier process: see
+	// [Session.ProgramInterrupted].
+	Inherited bool `json:"inherited,omitempty"`
 }
 
 // failureText returns the text of err as it is stored.

@@ -10,6 +10,10 @@ import (
 // Fail marks the grant as failed. Its release then stores err, and counts the failures in a row.
 func (g *Grant) Fail(err error) { g.failure.Store(g.currentRecord().nextFailure(failureText(err))) }
 
+// MarkInterrupted says that the work under the current grant was asked to stop, so that its release
+// is no success, and does not clear earlier failures.
+func (c *Claim) MarkInterrupted() { c.interrupted.Store(c.grant.Load()) }
+
 // Failed reports whether Fail has been called.
 func (g *Grant) Failed() bool { return g.failure.Load() != nil }
 
@@ -25,6 +29,19 @@ func (g *Grant) currentRecord() ClaimRecord {
 		r.Failure, r.EarlierFailure = nil, nil
 		r.Stable = r.Service
 	}
+	return r
+}
+
+// finalRecord returns the record to release. Work that has ended by itself without a failure has
+// succeeded, unless it is a service.
+func (g *Grant) finalRecord() ClaimRecord {
+	r, failure := g.currentRecord(), g.failure.Load()
+	if failure == nil && (r.Service || g.c.interrupted.Load() == g) {
+		r.keepEarlierFailure()
+		return r
+	}
+	r.Failure = failure
+	r.EarlierFailure = nil
 	return r
 }
 
@@ -67,13 +84,8 @@ func (r *ClaimRecord) inheritFailure(last ClaimRecord) {
 	}
 }
 
-// endWithFailure prepares r for the release of a term that has failed with f, which may be nil.
-// Ending without a failure is a success, except for a service.
-func (r *ClaimRecord) endWithFailure(f *Failure) {
-	earlier := r.LastFailure()
-	r.Failure = f
-	r.EarlierFailure = nil
-	if f == nil && r.Service {
-		r.EarlierFailure = earlier
-	}
+// keepEarlierFailure prepares r for the release of a term that has neither failed nor succeeded.
+func (r *ClaimRecord) keepEarlierFailure() {
+	r.EarlierFailure = r.LastFailure()
+	r.Failure = nil
 }

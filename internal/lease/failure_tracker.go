@@ -24,9 +24,10 @@ type FailureTracker struct {
 
 // A failureList has the trackers of a session that have reached the threshold.
 type failureList struct {
-	mu      sync.Mutex        // guards the fields below; no other lock is taken while it is held
-	failing []*FailureTracker // oldest first
-	onLeave *Failure          // see Session.ProgramFailed
+	mu        sync.Mutex        // guards the fields below; no other lock is taken while it is held
+	failing   []*FailureTracker // oldest first
+	onLeave   *Failure          // see Session.ProgramFailed
+	inherited Failure           // with which the previous process with this PID has left
 }
 
 // TrackFailures returns a tracker for a piece of work in a group.
@@ -96,11 +97,23 @@ func (s *Session) ProgramFailed(err error) {
 	s.failures.onLeave = &Failure{Text: text, Count: s.program.count + 1}
 }
 
+// ProgramInterrupted records that the process is about to leave because it was asked to. That is no
+// success, so Leave passes on an inherited failure, unless the program has run for StableAfter.
+func (s *Session) ProgramInterrupted() {
+	s.failures.mu.Lock()
+	defer s.failures.mu.Unlock()
+	if s.program.count > 0 {
+		s.failures.onLeave = new(s.failures.inherited)
+	}
+}
+
 // inheritFailure continues the count of f, with which the previous process with this PID has left. So the problem
 // stays visible between two crashes of the program.
 func (s *Session) inheritFailure(f Failure) {
+	text := truncateText(f.Text, maxFailureText)
 	s.failures.mu.Lock()
-	s.program.setCount(f.Count, truncateText(f.Text, maxFailureText))
+	s.failures.inherited = Failure{Text: text, Count: f.Count, Inherited: true}
+	s.program.setCount(f.Count, text)
 	s.failures.mu.Unlock()
 	s.program.Started()
 }

@@ -309,8 +309,7 @@ func (g *Grant) releaseClaim(to string, deleted bool) error {
 		}
 		w.rev, w.pendingRewrite = rev, nil
 	}
-	r := g.currentRecord()
-	r.endWithFailure(g.failure.Load())
+	r := g.finalRecord()
 	if report := g.report.Load(); report != nil {
 		r.Job = report
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
@@ -208,6 +209,10 @@ func (s *supervisor) recordResult(ctx context.Context, term *election.Term, resu
 	}
 
 	exitedUnasked := result.Outcome == process.Exited && ctx.Err() == nil && term.Context().Err() == nil
+	if !exitedUnasked && !s.isJob {
+		inside.Host(s.member.Node()).Session.Claim(bucketkey.Election(s.name)).MarkInterrupted()
+	}
+
 	switch {
 	case s.isService() && exitedUnasked && result.Code == exit.OK && took < lease.StableAfter:
 		term.Fail(errExitedEarly)

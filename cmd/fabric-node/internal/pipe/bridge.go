@@ -103,6 +103,9 @@ func (b *bridge) updateGrants(change func(*grantTable)) {
 	b.grantsChanged = make(chan struct{})
 }
 
+// recordInterruption keeps the failures of earlier processes, because the program has not succeeded.
+func (b *bridge) recordInterruption() { inside.Host(b.node).Session.ProgramInterrupted() }
+
 // recordFailure makes the member record, when it releases its terms and its PID, that the program has failed with err.
 func (b *bridge) recordFailure(err error) {
 	inside.Host(b.node).Session.ProgramFailed(err)

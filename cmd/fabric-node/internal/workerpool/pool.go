@@ -360,6 +360,8 @@ func Run(ctx context.Context, a *cli.App, ep cli.Endpoint, cfg balance.Config, f
 		err = p.waitForEnd(ctx, g)
 		if err != nil && g.Context().Err() == nil {
 			session.ProgramFailed(err)
+		} else if ctx.Err() != nil {
+			session.ProgramInterrupted()
 		}
 	} else if ctx.Err() != nil {
 		err = nil
