@@ -74,8 +74,8 @@ var healthScenarios = map[string]func(*healthHost){
 	},
 	"loses its host": func(h *healthHost) {
 		h.link.Sever()
-		h.stop()
-		h.link = h.server.Link()
+		h.sleepUntil(h.faultEnds)
+		h.link.Heal()
 	},
 	"runs nowhere": (*healthHost).stop,
 	"is deployed":  func(h *healthHost) { h.redeploy(6 * time.Minute) },
@@ -173,7 +173,12 @@ func crontabProgram(ctx context.Context, node *fabric.Node, work workFunc) error
 
 func groupProgram(ctx context.Context, node *fabric.Node, work workFunc) error {
 	stopped := make(chan struct{})
-	awaitWork := func(context.Context, []int) { <-stopped }
+	awaitWork := func(ctx context.Context, _ []int) {
+		select {
+		case <-stopped:
+		case <-fabric.Held(ctx).Done():
+		}
+	}
 	g, err := balance.Join(ctx, node, balance.Config{Group: "work", Partitions: 4, Mode: balance.StrictIndex, OnRevoke: awaitWork})
 	if err != nil {
 		return err
