@@ -23,7 +23,7 @@ func serve(t testing.TB, n *Node, name string, workers int, f handler) (stop fun
 	ctx, cancel := context.WithCancel(deadline(t))
 	done := natstest.Go(func() error { return n.Serve(ctx, name, workers, f) })
 	natstest.Eventually(t, "Serve to subscribe", func() bool {
-		return slices.ContainsFunc(n.transport.services.all(), func(s *handlerQueue) bool { return s.name == name && len(s.subscriptions()) > 0 })
+		return slices.ContainsFunc(n.transport.queues.all(), func(s *handlerQueue) bool { return s.name == name && len(s.subscriptions()) > 0 })
 	})
 	natstest.Flush(t, n.transport.nc)
 	stop = sync.OnceValue(func() error { cancel(); return <-done })
@@ -122,7 +122,7 @@ func TestAnycastErrors(t *testing.T) {
 		t.Errorf("a node asks its own service: %v, %v", m, err)
 	}
 	done := natstest.Go(func() error { return a.Serve(ctx, "mail", 3, echo) })
-	natstest.Eventually(t, "Serve to subscribe", func() bool { return len(a.transport.services.all()) > 0 })
+	natstest.Eventually(t, "Serve to subscribe", func() bool { return len(a.transport.queues.all()) > 0 })
 	a.transport.close()
 	if err := <-done; !errors.Is(err, ErrClosed) {
 		t.Errorf("Serve = %v, want ErrClosed", err)
@@ -320,7 +320,7 @@ func TestServeDrained(t *testing.T) {
 	<-begun
 	natstest.Eventually(t, "three requests", func() bool { return b.Stats().Received >= 3 })
 	drained := natstest.Go(func() error { return drainTransport(ctx, b.transport) })
-	sub := b.transport.services.all()[0].subscriptions()[0]
+	sub := b.transport.queues.all()[0].subscriptions()[0]
 	natstest.Eventually(t, "the drain to begin", func() bool { return !sub.IsValid() || sub.IsDraining() })
 	natstest.Flush(t, b.transport.nc) // the server knows
 	if _, err := a.Anycast(ctx, "mail", nil); !errors.Is(err, ErrNoReceiver) {

@@ -32,7 +32,7 @@ import (
 // streams, that means calling Server.Shutdown and Transport.CloseIdleConnections. Streams that are still open when
 // ctx ends are aborted.
 //
-// A running handler of Handle or Serve can still send until it returns, so a pipeline stage can pass on its
+// A running handler of messages can still send until it returns, so a pipeline stage can pass on its
 // last results. So can any work whose [Held] context is live. Each must use the context that it was
 // given, or one derived from it. A program that uses Receive can only reply during a drain.
 //
@@ -298,20 +298,20 @@ func (tp *transport) flushAll(ctx context.Context, lost *DrainError) error {
 	}
 }
 
-// stopIntake ends the subscriptions of the inbox and of the services. It waits until everything that the
+// stopIntake ends the subscriptions of the inbox and of the other queues. It waits until everything that the
 // server had already sent is in their queues, unless the connection breaks.
 func (tp *transport) stopIntake(ctx context.Context) error {
 	if tp.inbound.off || tp.inbound.stopped.Swap(true) {
 		return nil
 	}
-	tp.services.drain()
+	tp.queues.drain()
 	tp.scope.DrainChans()
 	flush, cancel := context.WithTimeout(ctx, DefaultRequestTimeout)
 	defer cancel()
 	if err := conn.Flush(flush, tp.nc); err != nil && !errors.Is(err, ErrDisconnected) {
 		return err
 	}
-	tp.services.awaitEnd(flush)
+	tp.queues.awaitEnd(flush)
 	return tp.inbound.awaitDispatched(ctx)
 }
 
@@ -326,7 +326,7 @@ func (tp *transport) awaitPublished(ctx context.Context) {
 	_ = tp.poll(ctx, tp.out.Idle)
 }
 
-// rejectWaiting unsubscribes the inbox and the services, and rejects the queued messages whose senders wait
+// rejectWaiting unsubscribes the inbox and the other queues, and rejects the queued messages whose senders wait
 // for a reply, so that they do not have to time out. Later requests get the server's 503. Running handlers
 // are not affected.
 func (tp *transport) rejectWaiting(ctx context.Context) {
@@ -338,7 +338,7 @@ func (tp *transport) rejectWaiting(ctx context.Context) {
 	if err := tp.stopIntake(ctx); err != nil {
 		tp.log.Debug("the server did not confirm the unsubscribe", "pid", tp.cfg.pid, "err", err)
 	}
-	for _, q := range append(tp.services.inboxes(), tp.inbound.inbox) {
+	for _, q := range append(tp.queues.inboxes(), tp.inbound.inbox) {
 		for _, m := range q.rejectAwaited() {
 			m.releaseLink()
 			tp.notices.add(notice{m: m, refused: true})
@@ -350,7 +350,7 @@ func (tp *transport) rejectWaiting(ctx context.Context) {
 // unhandled returns the number of messages that are queued or being handled, plus the number of open
 // incoming streams.
 func (tp *transport) unhandled() int {
-	n := tp.inbound.inbox.unhandled() + tp.services.pendingRequests() + tp.links.intake.OpenStreams()
+	n := tp.inbound.inbox.unhandled() + tp.queues.unhandled() + tp.links.intake.OpenStreams()
 	if tp.mailbox != nil {
 		n += tp.mailbox.InFlight()
 	}

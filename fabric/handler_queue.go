@@ -67,7 +67,7 @@ func (tp *transport) openQueue(ctx context.Context, kind queueKind, name string)
 	}
 	q := &handlerQueue{tp: tp, kind: kind, name: name, inbox: newInbox(bounds)}
 	q.ctx, q.cancel = context.WithCancel(ctx)
-	tp.services.add(q)
+	tp.queues.add(q)
 
 	// Stop without waiting for close: a handler may run for long, and queued requests should go
 	// elsewhere meanwhile.
@@ -82,7 +82,7 @@ func (tp *transport) openQueue(ctx context.Context, kind queueKind, name string)
 func (q *handlerQueue) close() {
 	q.cancel()
 	q.wg.Wait()
-	q.tp.services.remove(q)
+	q.tp.queues.remove(q)
 }
 
 // subscribe passes the messages on subject to deliver. It returns when the server has accepted the

@@ -53,8 +53,8 @@ func (q *handlerQueue) addStats(sum *Stats) {
 	sum.Waiting += own.Waiting
 }
 
-// pendingRequests returns how many messages wait for a worker or are being handled.
-func (s *queueSet) pendingRequests() (n int) {
+// unhandled returns how many messages wait for a worker or are being handled.
+func (s *queueSet) unhandled() (n int) {
 	for _, q := range s.all() {
 		n += q.inbox.unhandled()
 	}

@@ -122,7 +122,7 @@ func (n *Node) endpoints() []*micro.EndpointStats {
 		all = append(all, inbox)
 	}
 	byName := make(map[string]*micro.EndpointStats)
-	for _, q := range tp.services.all() {
+	for _, q := range tp.queues.all() {
 		if q.kind != serviceQueue {
 			continue
 		}

@@ -81,7 +81,7 @@ func (tp *transport) stats() Stats {
 	}
 	tp.inbound.inbox.stats(&s)
 	s.Assembling = int(tp.links.intake.Reserved())
-	tp.services.stats(&s)
+	tp.queues.stats(&s)
 	s.Rejected += tp.outcomes.queries.refused.Load()
 	s.Dropped += tp.scope.Dropped()
 	return s
@@ -92,7 +92,7 @@ func (tp *transport) vitals() wire.Vitals {
 	s := tp.stats()
 	box := tp.inbound.inbox
 	fullest := box.usedBytes() // every queue has the limits of the inbox
-	for _, q := range tp.services.inboxes() {
+	for _, q := range tp.queues.inboxes() {
 		fullest = max(fullest, q.usedBytes())
 	}
 

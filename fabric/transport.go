@@ -76,7 +76,7 @@ type transportConfig struct {
 // are further to the right in the same row.
 //
 //	queueSet.mu, handlerQueue.mu -> inbox.mu
-//	topics.mu, handlerQueue.subsMu -> Scope.mu of conn
+//	topics.mu, handlerQueue.subsMu, aliasProbe.mu -> Scope.mu of conn
 //	publish: Link.mu -> Publisher.mu -> borrowedBuf.mu; Publisher.mu -> flushTracker.mu
 //	publish: Link.mu, Publisher.mu -> bounceReporter.mu, queries.mu, call.Table.mu
 //	publish: Link.mu, linkTable.mu -> peerStreams.mu
@@ -108,7 +108,7 @@ type transport struct {
 	handlers handlerRunner
 	signals  signals
 	topics   topics
-	services queueSet
+	queues   queueSet
 
 	heapReceives atomic.Int32 // if not 0, the inbox allocates the messages for Receive: see Node.receive
 }
