@@ -169,9 +169,9 @@ func TestBulkCacheContinuesAfterATimeout(t *testing.T) {
 			for i := range 3000 {
 				put(t, writer, bulkKey(i), strings.Repeat("x", 1000), 0)
 			}
-			nc, link := connect(t, s)
+			link := s.Link()
 			link.Rate(2 << 20)
-			cache := newObserver(t, nc, "").NewBulkCache(bulkPattern, nil)
+			cache := newObserver(t, s.Connect(nats.InProcessServer(link)), "").NewBulkCache(bulkPattern, nil)
 
 			for call := range 10 {
 				got, err := cache.List(within(t, 700*time.Millisecond))
