@@ -112,6 +112,10 @@ type Config struct {
 	// access.
 	Insecure bool
 
+	// NoHealthCheck makes [Server.Ready] pass even if the server has never been healthy. It lets a
+	// service become ready although one of the streams is permanently broken.
+	NoHealthCheck bool
+
 	// Logger receives the server's log. Debug messages are on if the logger has them enabled when the
 	// server starts. Default: none, except that warnings about unsafe settings go to [slog.Default].
 	Logger *slog.Logger

@@ -69,11 +69,11 @@ func (s *Server) checkMembership(i *instance) error {
 	return nil
 }
 
-// Ready is [Server.Health] until that has passed once, and returns nil from then on. Use it for the
-// readiness of a service that embeds the server. A rolling deploy then waits until this server has
+// Ready is [Server.Health] until that has passed once, and returns nil from then on. Package
+// status/probe includes it in readiness. A rolling deploy then waits until this server has
 // its data, but one broken stream does not take all running replicas out of service.
 func (s *Server) Ready() error {
-	if s.wasHealthy.Load() {
+	if s.cfg.NoHealthCheck || s.wasHealthy.Load() {
 		return nil
 	}
 	return s.Health()

@@ -28,6 +28,17 @@ func awaitUnhealthy(t *testing.T, srv *embedded.Server, reason string) {
 	})
 }
 
+func TestNoHealthCheckMakesALoneMemberReady(t *testing.T) {
+	natstest.Gate(t)
+	t.Parallel()
+	cfg := memberConfigs(t)[0]
+	cfg.NoHealthCheck = true
+	srv := start(t, cfg)
+	if health, ready := srv.Health(), srv.Ready(); health == nil || ready != nil {
+		t.Errorf("Health = %v and Ready = %v, want only Health to fail", health, ready)
+	}
+}
+
 func TestDuplicateNameIsUnhealthy(t *testing.T) {
 	natstest.Gate(t)
 	t.Parallel()

@@ -68,7 +68,7 @@ func run(ctx context.Context, cfg embedded.Config, httpAddr string) error {
 	if err != nil {
 		return err
 	}
-	probes := &probe.Process{Ready: srv.Ready}
+	probes := &probe.Process{}
 	web := &http.Server{Handler: probes, ReadHeaderTimeout: 5 * time.Second}
 	defer web.Close()
 	go func() {

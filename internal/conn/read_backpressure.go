@@ -167,6 +167,14 @@ type gatedServer struct {
 	gate *Gate
 }
 
+// InProcessServer returns the server that was given to nats.InProcessServer for nc, or nil.
+func InProcessServer(nc *nats.Conn) nats.InProcessConnProvider {
+	if gated, ok := nc.Opts.InProcessServer.(gatedServer); ok {
+		return gated.InProcessConnProvider
+	}
+	return nc.Opts.InProcessServer
+}
+
 func (s gatedServer) InProcessConn() (net.Conn, error) {
 	return s.gate.wrap(s.InProcessConnProvider.InProcessConn())
 }

@@ -8,11 +8,12 @@
 //	/readyz                     200 while the process can do its work, else 503 with one reason per line
 //	/leader?election=billing    200 on the leader, 503 on all other processes
 //
-// A process that embeds its server uses a [Process] instead, which responds before the node exists.
+// A node that is connected to an embedded server with nats.InProcessServer is ready only once that
+// server has been healthy. Use a [Process] to respond while the server waits for its peers.
 //
 // # Guarantees
 //
-// Every check is answered from memory and never blocks. /livez does not depend on NATS, so an outage does
+// No check waits for the network. /livez does not depend on NATS, so an outage does
 // not restart the whole fleet. /readyz depends on the lease and not on the connection, so a short reconnect
 // does not take every process out of service at once.
 //

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/conn"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/registry"
@@ -74,6 +75,9 @@ func notAliveReasons(node *fabric.Node, failIfHung bool) (why []string) {
 	return why
 }
 
+// embeddedServer is what this package needs of embedded.Server. Importing that would link nats-server.
+type embeddedServer interface{ Ready() error }
+
 // notReadyReasons returns the reasons why the process cannot do its work.
 func notReadyReasons(ctx context.Context, node *fabric.Node) (why []string) {
 	s := inside.Host(node).Session
@@ -83,8 +87,15 @@ func notReadyReasons(ctx context.Context, node *fabric.Node) (why []string) {
 	if ctx.Err() != nil || s.Leaving().Err() != nil {
 		return []string{"node: shutting down"}
 	}
+
+	if srv, ok := conn.InProcessServer(inside.Host(node).Control).(embeddedServer); ok {
+		if err := srv.Ready(); err != nil {
+			why = append(why, err.Error())
+		}
+	}
+
 	if st, _ := s.State(); errors.Is(st.Err, lease.ErrPassive) {
-		return nil // a passive node needs no lease
+		return why // a passive node needs no lease
 	}
 	if node.LeaseLeft() == 0 {
 		why = append(why, fmt.Sprintf("lease: not renewed for %v", s.Unrenewed().Round(100*time.Millisecond)))

@@ -12,8 +12,8 @@ import (
 // whose embedded server waits for its peers. Until [Process.SetNode] is called, the process is
 // alive but not ready. The zero value is ready to use.
 type Process struct {
-	// Ready is a further condition of /readyz, or nil. With an embedded server, set it to the
-	// server's method Ready before serving.
+	// Ready is a further condition of /readyz, or nil. Set it to the method Ready of an embedded
+	// server to which the node connects by its URL, because [Handler] cannot know that server.
 	Ready func() error
 
 	node atomic.Pointer[http.Handler]
