@@ -21,6 +21,12 @@ func TestSlowMoveBecomesAProblem(t *testing.T) {
 		time.Sleep(25 * time.Second)
 		c.checkOnlyProblem("after 25 s", "", "")
 		time.Sleep(10 * time.Second)
-		c.checkOnlyProblem("after 35 s", status.CodeGroupUnassigned, "1 of the 2 partitions of feeds are unassigned")
+		got := c.read(c.connectionOnlyConfig()).Problems
+		if len(got) != 2 || got[0].Code != status.CodeGroupUnassigned || got[1].Code != status.CodeWorkOverdue {
+			t.Fatalf("after 35 s: problems %+v, want the unassigned partition and the overdue OnRevoke", got)
+		}
+		if want := "1 of the 2 partitions of feeds are unassigned"; got[0].Text != want {
+			t.Errorf("after 35 s: the text is %q, want %q", got[0].Text, want)
+		}
 	})
 }
