@@ -63,8 +63,7 @@ func SkipMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64)
 //
 // A message that has succeeded is not redelivered: the error wraps [ErrNoMessage], or the request has no
 // effect if the success was not stored yet. A group remembers about 32,000 skipped messages. It cannot
-// check a request for an older message, or for one from the time when release 0.3.0 or earlier ran the
-// group, and then always redelivers the message.
+// check a request for an older message, and then always redelivers the message.
 func RetryMessage(ctx context.Context, node *fabric.Node, cfg Config, seq uint64) (err error) {
 	defer inside.Host(node).Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
 

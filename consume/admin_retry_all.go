@@ -14,8 +14,7 @@ import (
 
 // ListSkipped returns the sequences of the messages that a group has skipped and that have not succeeded since, in
 // ascending order. The stream may have deleted some of them. A group lists 32,768 skipped messages, divided
-// evenly among its partitions. Of those that release 0.3.0 or earlier has skipped, it lists only the last one of each partition.
-// Lag.UnlistedUpTo says whether the list is incomplete.
+// evenly among its partitions. Lag.UnlistedUpTo says whether the list is incomplete.
 //
 // The arguments, and the wait for JetStream, are those of [SkipMessage].
 func ListSkipped(ctx context.Context, node *fabric.Node, cfg Config) (seqs []uint64, err error) {

@@ -34,8 +34,8 @@ type GroupInfo struct {
 	Members []fabric.PID `json:"members"`
 	// Skips counts how often the group has skipped a message, including messages that have succeeded since.
 	Skips uint64 `json:"skips"`
-	// OutputStream and OutputProgress are those of Config.Output. They are empty if the group has no output, or if only
-	// release 0.3.0 or earlier has run it.
+	// OutputStream and OutputProgress are those of Config.Output. They are empty if the group has no output, or if no
+	// member has recorded it.
 	OutputStream   string `json:"output_stream,omitempty"`
 	OutputProgress string `json:"output_progress,omitempty"`
 }
@@ -110,8 +110,8 @@ func readGroup(ctx context.Context, node *fabric.Node, group string) (GroupInfo,
 // call it again. It waits for JetStream as [SkipMessage] does.
 //
 // node must not be passive, and needs the permissions of [fabric.RoleAdmin], plus that to purge the output stream. Only the
-// fields Group, Stream (optional), Output and JetStream of cfg are used. Output is needed only for a group that release 0.3.0
-// or earlier has run, because those do not record it.
+// fields Group, Stream (optional), Output and JetStream of cfg are used. Output is needed only if the group
+// has not recorded it.
 func DeleteGroup(ctx context.Context, node *fabric.Node, cfg Config) (err error) {
 	defer inside.Host(node).Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
 

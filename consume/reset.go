@@ -56,8 +56,8 @@ func PlanReset(ctx context.Context, node *fabric.Node, cfg Config) (_ Reset, err
 //
 // node joins the group for the time of the call, so that the writes are fenced like those of a member. It must be neither
 // passive nor a guest, and needs the role candidate and the permissions of a member of the group. Only the fields Group, Start,
-// Stream (optional), Output and JetStream of cfg are used. Output is needed only for a group that release 0.3.0 or earlier has
-// run, because those do not record it.
+// Stream (optional), Output and JetStream of cfg are used. Output is needed only if the group has not
+// recorded it.
 func ResetGroup(ctx context.Context, node *fabric.Node, cfg Config) (_ Reset, err error) {
 	defer inside.Host(node).Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
 

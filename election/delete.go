@@ -48,7 +48,7 @@ func (e *Election) Delete(ctx context.Context) (err error) {
 //
 // The error wraps [ErrNoElection] if the election does not exist. It is an [*InUseError] if the election has a leader,
 // or if processes follow its schedule. A process that has crashed counts until its lease has expired. Crontabs that
-// call [Election.Once], and idle followers of releases before 0.4.0, cannot be detected; they recreate the job.
+// call [Election.Once] cannot be detected; they recreate the job.
 // So the error also wraps [ErrInUse] while the run of such a crontab waits for its retry, which
 // [Election.AskCancel] ends.
 func (e *Election) CheckDelete(ctx context.Context) (err error) {

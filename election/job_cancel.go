@@ -37,7 +37,7 @@ const (
 // even if ctx ends during the wait.
 //
 // The error wraps [ErrNotRunning] if no run is unfinished, and [errors.ErrUnsupported] if it runs in
-// a release before 0.4.0. The node needs [fabric.RoleCandidate] with the permissions for this
+// a process below level 4. The node needs [fabric.RoleCandidate] with the permissions for this
 // election, and may be passive.
 func (e *Election) AskCancel(ctx context.Context) (_ Run, err error) {
 	defer e.host.Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)

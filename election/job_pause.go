@@ -44,7 +44,7 @@ func jobPauseOf(p electionrecord.Pause) JobPause {
 // [Election.RunNow] and [Election.AskRun] still work. New calls of [Election.Once] return a [*PausedError]. [Election.Each] skips the
 // times that pass: they are neither missed nor made up, and after the pause the job waits for its next time.
 //
-// Releases before 0.5.0 ignore a pause. If a process of such a release follows the job's schedule, PauseJob changes
+// A pause needs protocol level 5. If a process of a lower level follows the job's schedule, PauseJob changes
 // nothing, and its error names that process and wraps [errors.ErrUnsupported]. Processes that call Once cannot be seen
 // between their calls, so for such a job PauseJob logs a warning, unless the fabric's level keeps those releases out.
 //

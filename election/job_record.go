@@ -21,8 +21,7 @@ type Job struct {
 	// Since is the time from which the schedule counts: when it began or was last changed, or the end of a span whose
 	// times were skipped. It is zero if the job has no schedule.
 	Since time.Time `json:"since,omitzero"`
-	// Schedule identifies the schedule that is in effect: see [Schedule]. It is empty if the job has no schedule, or if
-	// a release before 0.4.0 wrote the record last.
+	// Schedule identifies the schedule that is in effect: see [Schedule]. It is empty if the job has no schedule.
 	Schedule string `json:"schedule,omitempty"`
 	// Next is the next time of the schedule after the last run.
 	Next time.Time `json:"next,omitzero"`

@@ -52,7 +52,7 @@ type Schedule interface {
 // Give all processes the same schedule, in the same time zone. If they differ, the schedule of the process
 // that called Each last applies. The other processes stand by, and only resume interrupted runs. While that
 // process is gone or has lost its lease, the one that started before it decides. Package status reports a
-// disagreement that lasts. Releases before 0.4.0 do not stand by.
+// disagreement that lasts.
 //
 // A process leads only when the job is due or its record must change. If this node may not lead, the error
 // wraps [fabric.ErrPassive], [fabric.ErrNotCandidate] or [fabric.ErrPermission]. After other errors, Each

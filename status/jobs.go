@@ -61,11 +61,11 @@ type Job struct {
 	Rivals []string `json:"rivals,omitempty"`
 
 	// Schedule is the schedule in effect, such as "0 3 * * *", and TimeZone is the zone in which it is read. For a schedule
-	// of a Go program, see [election.Schedule]. Both are empty for a job without a schedule, and if a release before 0.4.0
-	// ran it last. Do not trust them as markup.
+	// of a Go program, see [election.Schedule]. Both are empty for a job without a schedule.
+	// Do not trust them as markup.
 	Schedule string `json:"schedule,omitempty"`
 	TimeZone string `json:"time_zone,omitempty"`
-	// Hosts are the processes that follow the schedule, in the order of their PIDs. Those of releases before 0.4.0 are missing.
+	// Hosts are the processes that follow the schedule, in the order of their PIDs.
 	Hosts []JobHost `json:"hosts,omitempty"`
 	// NoHost is set if the job has a schedule that no process follows.
 	NoHost bool `json:"no_host,omitempty"`

@@ -12,8 +12,7 @@ import (
 )
 
 // A Stream is the progress of a consumer group, which is a group of package consume. It comes from the reports that the
-// members store every second, and from the group's stored cursors while partitions have no owner. A group whose members
-// all run release 0.2.0 is not listed, because they store no reports.
+// members store every second, and from the group's stored cursors while partitions have no owner.
 type Stream struct {
 	Name    string `json:"name"` // of the JetStream stream; do not trust it as markup
 	Group   string `json:"group"`

@@ -38,7 +38,7 @@ invocation says that the job is paused, and exits with code 0.
 Times that pass during the pause are neither missed nor made up. After a week, a pause
 without --for becomes a warning. Pausing a paused job replaces its end and its reason.
 
-Releases before 0.5.0 ignore a pause. The exit code is 1 if one of them follows the job's
+The exit code is 1 if a host below level 5, which would ignore the pause, follows the job's
 schedule, and 4 if there is no such job.`,
 		Example: `  fabric-node job pause -k shop backup --for 2h --reason 'moving the database'
   fabric-node job pause -k shop backup`,
