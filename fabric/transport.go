@@ -85,7 +85,8 @@ type transportConfig struct {
 //	mail: Receiver.uncountedMu -> Receiver.mu, Conn.mu of conn, the locks of internal/kv
 //	mail: sendBatcher.mu -> Scope.mu of conn
 //
-// No lock is acquired under these: throttle.mu, keyQueues.mu and that of a wake.Queue; in publish, destCache.mu and
+// No lock is acquired under these: throttle.mu, keyQueues.mu, groupRoutes.mu, callStats.mu,
+// aliasState.mu and that of a wake.Queue; in publish, destCache.mu and
 // peerStreams.mu; in mail, Sender.mu and sendWindow.mu; in conn, Gate.mu and fastFailDialer.mu.
 //
 // The locks of nats.go come last. Their holder may block until the server reads, so every lock under which

@@ -6,6 +6,8 @@ import (
 	"go/ast"
 	"go/types"
 	"log/slog"
+	"maps"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -198,10 +200,7 @@ func TestOutageContractIsComplete(t *testing.T) {
 		rows[name] = true
 	}
 
-	exempt := "cmd examples tests"
-	for name := range outageExemptions {
-		exempt += " " + name
-	}
+	exempt := "cmd examples tests " + strings.Join(slices.Collect(maps.Keys(outageExemptions)), " ")
 	for _, f := range goFiles(t) {
 		if f.test() || strings.Contains(f.dir(), "internal") || isUnderAny(exempt, f.dir()) {
 			continue
