@@ -107,7 +107,7 @@ func (j *Job) Outcome() string {
 	case j.Result == Succeeded && j.LeftoversKilled:
 		return "ok, but leftovers killed"
 	case j.Result == Succeeded && j.AskedToStop:
-		return "ok, after a request to stop"
+		return "ok, asked to stop"
 	case j.Result == Interrupted && j.Failure != "":
 		return "not started: " + strings.TrimPrefix(j.Failure, election.ErrNotBegun.Error()+": ")
 	}
