@@ -100,8 +100,7 @@ var snippetImports = map[string]string{
 // TestCodeCompiles compiles the Go blocks of the documents. Functions that a block calls and
 // does not define, and variables that it does not use, are the reader's.
 func TestCodeCompiles(t *testing.T) {
-	natstest.Gate(t)
-	t.Parallel()
+	natstest.Gate(t) // not parallel, because compiling would delay the tests that have deadlines
 	dir := t.TempDir()
 	var names []string
 	for _, path := range documents(t) {

@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -90,6 +91,18 @@ func buildReleases(t testing.TB) {
 	t.Helper()
 	for _, r := range releases {
 		r.testBinary(t)
+	}
+}
+
+// This test is not parallel, so on a new machine the compiler has finished before the parallel tests
+// start their deadlines.
+func TestEarlierReleasesBuild(t *testing.T) {
+	natstest.Gate(t)
+	buildReleases(t)
+	for _, r := range releases {
+		if out := run(t, r.fabricNode(t), "version"); !strings.Contains(out, "nats-server") {
+			t.Errorf("fabric-node version of %s prints %q", r.version, out)
+		}
 	}
 }
 
