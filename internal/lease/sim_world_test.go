@@ -188,6 +188,10 @@ func (w *simWorld) runProcess(p *simProc, r *rand.Rand) {
 	case <-p.ctx.Done():
 		session.Fail(errors.New("crashed")) // and writes nothing any more
 	case <-leave.C:
+		// Tokens rise after a rollback only if a process survives it, so nobody leaves around one.
+		for w.quiet.Load() && p.ctx.Err() == nil {
+			pause.Backoff(p.ctx, 3)
+		}
 	case <-session.Leaving().Done(): // another has the PID
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(p.ctx), 20*time.Second)
