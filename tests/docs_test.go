@@ -180,7 +180,7 @@ func TestCommandsExist(t *testing.T) {
 			line, _, _ = strings.Cut(line, " -- ")
 			words := strings.Fields(line)
 			i := slices.IndexFunc(words, func(w string) bool { return w == "fabric-node" || w == "./cmd/fabric-node" })
-			if i < 0 || i+1 == len(words) || words[0] == "go" && words[1] != "run" {
+			if i < 0 || i+1 == len(words) || slices.Contains(words[:i], "go") && !slices.Contains(words[:i], "run") {
 				continue
 			}
 			verb := words[i+1]
