@@ -11,7 +11,7 @@ import (
 )
 
 // When a strict group grows, OnRevoke gets every partition under the old count before OnAssign
-// gets any under the new one. A member that is away does not keep the group from growing.
+// gets any under the new one. An absent member does not keep the group from growing.
 func TestStrictGroupRevokesAllBeforeItGrows(t *testing.T) {
 	for _, mode := range []Mode{StrictIndex, StrictEpoch} {
 		natstest.RunBubble(t, fmt.Sprint(mode), func(t *testing.T, s *natstest.Server) {

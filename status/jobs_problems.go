@@ -61,7 +61,7 @@ func (j *Job) awaitsResume() bool {
 }
 
 // checkJobFailures reports each way in which runs have failed since the last success. Neither a new
-// run nor a failure of another kind ends such a problem, because its alert would have to wait anew.
+// run nor a failure of another kind ends such a problem, because its alert would have to wait again.
 func (f *Fabric) checkJobFailures(j *Job) {
 	rerun := "fix the cause, then rerun the job: " + f.command("job run %s", j.Name)
 	since := func(t time.Time) string { return ago(f.Time.Sub(t)) }

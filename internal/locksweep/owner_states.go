@@ -10,7 +10,7 @@ import (
 )
 
 // maxChallengeAttempts limits how long a sweep tries to end one incarnation, which may be renewing its
-// lease again. The next sweep starts anew.
+// lease again. The next sweep starts again.
 const maxChallengeAttempts = 5
 
 // ownerStates is what one sweep knows about the incarnations that lock records name.

@@ -9,7 +9,7 @@ import (
 // mark. nginx becomes one, because its process title overwrites its environment.
 //
 // It may belong to any running command, so it is stopped only when all of them are being stopped.
-// If a command that may have started it exits by itself, it is spared for good, because scripts
+// If a command that may have started it exits by itself, it is spared permanently, because scripts
 // restart such daemons under a lock.
 
 // A commandRegistry knows the running commands, and decides which one stops the unmarked orphans.

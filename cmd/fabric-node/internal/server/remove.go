@@ -23,7 +23,7 @@ because a removed name must never be used again. Start its replacement with a ne
 A server that still replies is refused, unless --force is given. If the name is lost, give
 the server's peer ID instead.
 
-A majority of the cluster's servers must be running. If it is lost for good, see
+A majority of the cluster's servers must be running. If it is permanently lost, see
 fabric-node server migrate.`,
 		Example: `  fabric-node server remove c-6222 --credentials server.json -s a:4222`,
 		Args:    cli.Exactly(1, 1, "NAME --credentials FILE"),
@@ -61,7 +61,7 @@ func remove(ctx context.Context, a *cli.App, name, credentials string, force boo
 	err = embedded.RemovePeer(ctx, nc, name)
 	if exit.Code(err) == exit.Timeout {
 		return &exit.Error{Code: exit.Timeout, Err: err,
-			Hint: "retry when a majority of the servers is running; if it is lost for good, see: fabric-node server migrate --help"}
+			Hint: "retry when a majority of the servers is running; if it is permanently lost, see: fabric-node server migrate --help"}
 	}
 	if err != nil {
 		return err
