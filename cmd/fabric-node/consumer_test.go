@@ -15,6 +15,7 @@ import (
 )
 
 func TestConsumerVerbs(t *testing.T) {
+	natstest.Gate(t)
 	t.Parallel()
 	s := natstest.Start(t)
 	shop := inShop(t, s.URL())
