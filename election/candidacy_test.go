@@ -1,6 +1,7 @@
 package election
 
 import (
+	"encoding/json"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -82,6 +83,27 @@ func TestWithdrawnCandidateDoesNotPreempt(t *testing.T) {
 		}
 		m.Inc++
 		term.queue.add("b", m)
+		time.Sleep(time.Second)
+		if term.Valid() {
+			t.Error("the term holds against a candidate that preempts")
+		}
+	})
+}
+
+// A candidate can ask to preempt before the leader has finished setting up its term.
+func TestPreemptionWhileTheTermIsCreated(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, b := joinElection(t, s, "a"), joinElection(t, s, "b")
+		router := natstest.Must(routerOf(a.node, a.host))(t)
+		term := natstest.Must(a.Campaign(t.Context()))(t)
+		time.Sleep(time.Second)
+
+		// Repeat the last step of newTerm, and stay there.
+		term.queue = nil
+		router.openQueue(term)
+		stand := controlMsg{Op: opStand, Name: "x", Inc: b.node.Incarnation(), Priority: 1, Preempt: true}
+		router.receive("b", natstest.Must(json.Marshal(stand))(t))
+
 		time.Sleep(time.Second)
 		if term.Valid() {
 			t.Error("the term holds against a candidate that preempts")

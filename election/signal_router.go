@@ -199,9 +199,12 @@ func refusalError(reason string) error {
 	return errors.New("election: refused: " + reason)
 }
 
-// openQueue creates the candidate queue of t, whose other fields must be set.
-func (router *signalRouter) openQueue(t *Term) *candidateQueue {
+// openQueue creates the candidate queue of t, whose other fields must be set. It sets t.queue
+// before it routes messages to the queue, because the first one can start a preemption.
+func (router *signalRouter) openQueue(t *Term) {
 	q := &candidateQueue{router: router, term: t, candidates: map[string]*candidate{}}
+	t.queue = q
+
 	router.mu.Lock()
 	router.queues[t.e.cfg.Name] = q
 	var early map[string]controlMsg
@@ -209,10 +212,10 @@ func (router *signalRouter) openQueue(t *Term) *candidateQueue {
 		early, c.earlyCandidates = c.earlyCandidates, map[string]controlMsg{}
 	}
 	router.mu.Unlock()
+
 	for pid, m := range early {
 		q.add(pid, m)
 	}
-	return q
 }
 
 // closeQueue stops routing messages to q.

@@ -52,7 +52,7 @@ func newTerm(e *Election, router *signalRouter, g *lease.Grant) *Term {
 			e.cfg.Logger.Warn("term lost", "election", e.cfg.Name, "pid", e.node.PID(), "term", g.Term, "err", context.Cause(g.Held()))
 		}
 	})
-	t.queue = router.openQueue(t)
+	router.openQueue(t)
 	context.AfterFunc(g.Context(), func() { router.closeQueue(t.queue) })
 	return t
 }
