@@ -30,6 +30,7 @@ type storedProgress struct {
 	consumerecord.Group
 	isConsumer bool
 	epoch      uint64    // of the group when the cursors were read
+	idle       bool      // it had no members then; the last one leaves without a new epoch
 	retryAt    time.Time // no request for the state of the stream is sent before this time
 }
 
@@ -80,8 +81,8 @@ func (r *reader) readStoredProgress(ctx context.Context, f *Fabric) (map[string]
 		}
 
 		p := r.idleGroups[g.Name]
-		if !cacheable || p == nil || p.epoch != g.Epoch {
-			p = &storedProgress{epoch: g.Epoch}
+		if !cacheable || p == nil || p.epoch != g.Epoch || p.idle != idle {
+			p = &storedProgress{epoch: g.Epoch, idle: idle}
 			unread = append(unread, g.Name)
 		}
 		progress[g.Name] = p
@@ -132,8 +133,9 @@ func (r *reader) streamInfo(ctx context.Context, p *storedProgress) (*jetstream.
 
 // setBacklog computes the backlog of a group without members. info is the state of its stream, unless err is set.
 //
-// The result is exact if the members left in good order, because all cursors then have the same position. Otherwise it
-// assumes that the partitions have equal shares of the messages.
+// The result is exact if all cursors have the same position, as is usual after the members have left
+// in good order. Otherwise it assumes that the partitions have equal shares of the messages. It
+// rounds up, so that a few messages in one partition are not reported as none.
 func (s *Stream) setBacklog(p *storedProgress, info *jetstream.StreamInfo, err error) {
 	if err != nil {
 		s.setPending(p.Cursors)
@@ -148,7 +150,8 @@ func (s *Stream) setBacklog(p *storedProgress, info *jetstream.StreamInfo, err e
 		positions = append(positions, cur.Position())
 		unread += state.LastSeq - min(state.LastSeq, cur.Position())
 	}
-	s.Behind = min(s.Behind+unread/uint64(len(cursors)), state.Msgs)
+	partitions := uint64(len(cursors))
+	s.Behind = min(s.Behind+(unread+partitions-1)/partitions, state.Msgs)
 	if s.Behind > 0 && s.Behind == state.Msgs {
 		s.Oldest = state.FirstTime
 	}
