@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -24,6 +25,50 @@ func TestJoinWaitsForTheMailStreams(t *testing.T) {
 		node := natstest.Must(fabric.Join(t.Context(), cfg))(t)
 		natstest.Check(t, node.Leave(t.Context()))
 	})
+}
+
+// A new cluster counts some of its servers as offline at first. And while another new fabric tests
+// how much storage there is, none may be left for a moment.
+func TestJoinRetriesATemporaryRefusalOfAStream(t *testing.T) {
+	const (
+		offline   = `{"error":{"code":400,"err_code":10005,"description":"no suitable peers for placement, peer offline"}}`
+		noStorage = `{"error":{"code":500,"err_code":10047,"description":"insufficient storage resources available"}}`
+	)
+	for _, c := range []struct {
+		name, stream, reply string
+		lasts               time.Duration
+		warnings            int64
+	}{
+		{"bucket", "KV_fab_c_production", offline, 10 * time.Second, 1},
+		{"mail", "fab_c_production_mail", offline, 10 * time.Second, 1},
+		{"dead letters", "fab_c_production_dead", offline, 10 * time.Second, 1},
+		{"history", "fab_c_production_history", offline, 10 * time.Second, 0}, // Join does not wait for it
+		{"bucket without storage", "KV_fab_c_production", noStorage, 200 * time.Millisecond, 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+				resume := s.Intercept("$JS.API.STREAM.CREATE."+c.stream, func([]byte) []byte { return []byte(c.reply) })
+				defer time.AfterFunc(c.lasts, resume).Stop()
+				var warnings atomic.Int64
+				log := natstest.OnLog(func(r slog.Record) {
+					if r.Level == slog.LevelWarn && strings.Contains(r.Message, "offline") {
+						warnings.Add(1)
+					}
+				})
+
+				cfg := fabric.Config{Cluster: "c", PID: "a", NATS: s.Link().Options(), Mailbox: fabric.Mailbox{On: true}, Logger: log}
+				node := natstest.Must(fabric.Join(t.Context(), cfg))(t)
+				defer node.Leave(t.Context())
+				time.Sleep(2 * c.lasts)
+
+				js := natstest.Must(jetstream.New(s.Connect()))(t)
+				natstest.Must(js.Stream(t.Context(), c.stream))(t)
+				if got := warnings.Load(); got != c.warnings {
+					t.Errorf("%d warnings about an offline server, want %d", got, c.warnings)
+				}
+			})
+		})
+	}
 }
 
 func TestJoinWarnsWhileAtTheConnectionLimit(t *testing.T) {

@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
-
-	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // Sizes of a stream in an account that requires a size limit for each stream.
@@ -77,38 +75,18 @@ func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 	b.mu.Unlock()
 	info := new(jetstream.StreamInfo)
 	cfg, err := CreateStream(cfg, least, func(cfg jetstream.StreamConfig) error {
-		err := b.createAwaitingVoters(ctx, cfg, info)
-		if e := apiErrorOf(err); e != nil && e.lacksStorage() && b.shrinkRecorder(ctx) {
-			err = b.configure(ctx, verbCreate, cfg, info)
-		}
-		return err
+		return retryBriefRefusal(ctx, cfg, func() error {
+			err := b.configure(ctx, verbCreate, cfg, info)
+			if e := apiErrorOf(err); e != nil && e.lacksStorage() && b.shrinkRecorder(ctx) {
+				err = b.configure(ctx, verbCreate, cfg, info)
+			}
+			return err
+		})
 	})
 	if err != nil {
 		return nil, fmt.Errorf("create bucket %s with %d replicas: %w", b.cfg.Name, cfg.Replicas, err)
 	}
 	return info, nil
-}
-
-// A new cluster elects its leader first, and then adds the other servers as voters, one at a time.
-const (
-	voterTimeout       = 3 * time.Second
-	voterRetryInterval = 100 * time.Millisecond
-)
-
-// createAwaitingVoters retries while the cluster has too few servers, because it may still be adding
-// them. Otherwise a process that starts with its cluster would create a bucket with one replica.
-func (b *Bucket) createAwaitingVoters(ctx context.Context, cfg jetstream.StreamConfig, info *jetstream.StreamInfo) error {
-	for waited := time.Duration(0); ; waited += voterRetryInterval {
-		err := b.configure(ctx, verbCreate, cfg, info)
-		e := apiErrorOf(err)
-		tooFewServers := e != nil && e.ErrCode == codeNoPeers && !e.saysOffline() && !e.lacksStorage()
-		if !tooFewServers || cfg.Replicas == 1 || waited >= voterTimeout {
-			return err
-		}
-		if err := pause.For(ctx, voterRetryInterval); err != nil {
-			return err
-		}
-	}
 }
 
 // configure creates or updates a stream, and decodes the reply into info.

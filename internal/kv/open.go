@@ -68,6 +68,7 @@ func (b *Bucket) probe(ctx context.Context) error {
 // permanent if JetStream may run on a server to which this one is not linked yet.
 func (b *Bucket) retry(ctx context.Context, f func(context.Context) error) error {
 	told := false
+	var offline OfflineWarning
 	for n := 0; ; n++ {
 		err := f(ctx)
 		unlinked := errors.Is(err, nats.ErrNoResponders) && b.jetStreamMayBeRemote()
@@ -78,6 +79,7 @@ func (b *Bucket) retry(ctx context.Context, f func(context.Context) error) error
 			told = true
 			b.logger.Warn(b.unlinkedWarning())
 		}
+		offline.Observe(b.logger, err)
 		b.logger.Debug("bucket not open yet", "err", err)
 		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
 			return fmt.Errorf("open bucket %s: %w: %w", b.cfg.Name, waitErr, err)

@@ -120,6 +120,7 @@ const (
 
 // retry calls f with backoff until it succeeds, fails permanently, or ctx ends.
 func (s *Store) retry(ctx context.Context, f func(context.Context) error) error {
+	var offline kv.OfflineWarning
 	for n := 0; ; n++ {
 		try, cancel := context.WithTimeout(ctx, min(requestTimeout<<min(n, 2), maxRequestTimeout))
 		err := classify(f(try))
@@ -127,6 +128,7 @@ func (s *Store) retry(ctx context.Context, f func(context.Context) error) error 
 		if err == nil || isPermanent(err) {
 			return err
 		}
+		offline.Observe(s.cfg.Logger, err)
 		s.cfg.Logger.Debug("mail not reached yet", "err", err)
 		if waitErr := pause.Backoff(ctx, n); waitErr != nil {
 			return fmt.Errorf("%w: %w", waitErr, err)

@@ -1,0 +1,70 @@
+package kv
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/pause"
+)
+
+const (
+	// briefRefusalTimeout is how long a healthy JetStream may refuse to create a stream.
+	briefRefusalTimeout = 3 * time.Second
+	createRetryInterval = 100 * time.Millisecond
+)
+
+// retryBriefRefusal repeats create for briefRefusalTimeout, while JetStream refuses a stream with cfg
+// for a reason that sounds final, but may not be.
+func retryBriefRefusal(ctx context.Context, cfg jetstream.StreamConfig, create func() error) error {
+	for waited := time.Duration(0); ; waited += createRetryInterval {
+		err := create()
+		e := apiErrorOf(err)
+		if e == nil || !e.mayBeBrief(cfg) || waited >= briefRefusalTimeout {
+			return err
+		}
+		if waitErr := pause.For(ctx, createRetryInterval); waitErr != nil {
+			return fmt.Errorf("%w: %s", waitErr, e.Description)
+		}
+	}
+}
+
+func (e *apiError) mayBeBrief(cfg jetstream.StreamConfig) bool {
+	if e.lacksStorage() {
+		// Other new fabrics may have reserved everything for a moment: see chooseRecorderSize. A
+		// stream with a size limit falls back to a smaller one instead.
+		return cfg.MaxBytes <= 0
+	}
+
+	// A new cluster elects its leader first, and then adds the other servers as voters. A process
+	// that starts with its cluster must not fall back to one replica meanwhile.
+	return e.ErrCode == codeNoPeers && !e.saysOffline() && cfg.Replicas > 1
+}
+
+// IsServerOffline reports whether JetStream has refused to create a stream because a server that it
+// needs is offline. A retry succeeds once that server is back. A new cluster also says so at first.
+func IsServerOffline(err error) bool {
+	e := apiErrorOf(err)
+	return e != nil && e.saysOffline()
+}
+
+// An OfflineWarning explains why a retry loop waits for a server. Its zero value is ready to use.
+type OfflineWarning struct {
+	since  time.Time
+	logged bool
+}
+
+// Observe takes the error of each attempt. It logs one warning if a server stays offline.
+func (w *OfflineWarning) Observe(log *slog.Logger, err error) {
+	switch {
+	case w.logged || !IsServerOffline(err):
+	case w.since.IsZero():
+		w.since = time.Now()
+	case time.Since(w.since) >= briefRefusalTimeout:
+		w.logged = true
+		log.Warn("waiting to create a stream, because a server for its replicas is offline; start that server", "err", err)
+	}
+}
