@@ -48,7 +48,7 @@ func (l *baseline) read(ctx context.Context, patterns ...string) ([]kv.Past, err
 
 	current := make([][]kv.Entry, len(patterns))
 	listErr := kv.Each(ctx, len(patterns), func(ctx context.Context, i int) (err error) {
-		current[i], err = l.bucket.List(ctx, patterns[i])
+		current[i], err = l.bucket.BulkList(ctx, patterns[i])
 		return err
 	})
 	if listErr != nil {

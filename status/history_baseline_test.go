@@ -2,10 +2,12 @@ package status_test
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
@@ -78,4 +80,26 @@ func TestFullHistoryRevivesNoMember(t *testing.T) {
 			}
 		})
 	}
+}
+
+// An old fabric has both a full history and many deleted names.
+func TestFullHistoryCostsNoRequestPerName(t *testing.T) {
+	natstest.Gate(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const names = 200
+		c := newTestFabric(t, s, "a")
+		for i := range names {
+			e := natstest.Must(election.New(c.members["a"], election.Config{Name: fmt.Sprint("e", i)}))(t)
+			term := natstest.Must(e.Campaign(t.Context()))(t)
+			natstest.Check(t, errors.Join(term.Resign(t.Context()), e.Delete(t.Context())))
+		}
+		lead(t, c.members["a"], "stable")
+		moment := overflowHistory(t, s)
+
+		cfg := c.connectionOnlyConfig()
+		f := natstest.Must(status.At(t.Context(), moment, cfg))(t)
+		if requests := cfg.Conn.Stats().OutMsgs; requests > names/4 || len(f.Elections) != 1 {
+			t.Errorf("%d requests found %d elections, want at most %d for one", requests, len(f.Elections), names/4)
+		}
+	})
 }
