@@ -4,8 +4,10 @@ package main
 
 import (
 	"strings"
+	"syscall"
 	"testing"
 
+	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -41,6 +43,22 @@ func TestSharedPIDGetsASuffix(t *testing.T) {
 		p := startWithEnv(t, url, tt.line, strings.Fields(tt.env)...)
 		p.prints("runs as " + tt.want + `\.`)
 		p.exits(exit.OK)
+	}
+}
+
+func TestPIDWithASuffixReservesNoIndices(t *testing.T) {
+	natstest.Gate(t)
+	t.Parallel()
+	url := natstest.Start(t).URL()
+	pod := joinShop(t, url, "pod")
+	group := natstest.Must(balance.Join(t.Context(), pod, balance.Config{Group: "crawl"}))(t)
+
+	for _, worker := range []string{"", " --barrier=off -- sleep 60"} {
+		p := startWithEnv(t, url, "balance -p crawl -n 1 --rejoin 10m"+worker, "FABRIC_ID=pod", "FABRIC_PID=pod")
+		natstest.Eventually(t, "the second index", func() bool { return group.Share().Total == 2 })
+		p.Process.Signal(syscall.SIGTERM)
+		natstest.Eventually(t, "the end of the second index", func() bool { return group.Share().Total == 1 })
+		p.prints("ignoring --rejoin")
 	}
 }
 

@@ -59,3 +59,14 @@ func (a *App) joinWithSharedPID(ctx context.Context, cfg fabric.Config, serverWa
 	}
 	return node, err
 }
+
+// RejoinFor returns the value of --rejoin that applies to node. That is 0, with a warning, if its
+// PID has a random suffix. Package balance cannot tell such a PID from one that the user has chosen.
+func (a *App) RejoinFor(node *fabric.Node, rejoin time.Duration) time.Duration {
+	hasSuffix := a.Opts.PID != "" && string(node.PID()) != a.Opts.PID
+	if rejoin == 0 || !hasSuffix {
+		return rejoin
+	}
+	a.Log.Warn("ignoring --rejoin, because a PID with a random suffix does not return after a restart; choose a PID with --pid", "pid", node.PID())
+	return 0
+}

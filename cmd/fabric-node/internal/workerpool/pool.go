@@ -346,6 +346,7 @@ func Run(ctx context.Context, a *cli.App, ep cli.Endpoint, cfg balance.Config, f
 	if err := p.writeState(balance.Share{First: -1}); err != nil { // an earlier run may have left a state file
 		return errors.Join(exit.Usagef("--state-file: %w", err), a.Leave(ctx, node, a.Opts.Timeout))
 	}
+	cfg.Rejoin = a.RejoinFor(node, cfg.Rejoin)
 	cfg.OnChange, cfg.OnAssign = p.applyShare, p.recordHeld
 	// With --on-change restart, applyShare stops the workers of revoked indices together with those that it restarts. Stopping
 	// them in OnRevoke would take twice the grace.
