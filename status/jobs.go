@@ -175,6 +175,8 @@ func (s *snapshot) addJobs(f *Fabric) {
 	if s.past { // the history has no job records
 		return
 	}
+
+	f.Jobs = slices.Grow(f.Jobs, len(s.jobs))
 	for name, stored := range s.storedJobs() {
 		i, found := slices.BinarySearchFunc(f.Elections, name, func(e Election, name string) int { return strings.Compare(e.Name, name) })
 		if !found {

@@ -40,6 +40,10 @@ func (f *Fabric) addJobProblem(code Code, j *Job, fix, format string, args ...an
 
 // checkJobTiming reports a run that takes too long, or that should have started.
 func (f *Fabric) checkJobTiming(j *Job) {
+	if !j.Overdue && !j.Slow {
+		return
+	}
+
 	cancel := "if it hangs, cancel the run: " + f.command("job cancel %s", j.Name)
 	checkHosts := "check its hosts and their crontabs; if the job is retired: " + f.command("job delete %s", j.Name)
 	age := ago(f.Time.Sub(j.Began))
@@ -63,6 +67,10 @@ func (j *Job) awaitsResume() bool {
 // checkJobFailures reports each way in which runs have failed since the last success. Neither a new
 // run nor a failure of another kind ends such a problem, because its alert would have to wait again.
 func (f *Fabric) checkJobFailures(j *Job) {
+	if len(j.failures) == 0 && !j.awaitsResume() {
+		return
+	}
+
 	rerun := "fix the cause, then rerun the job: " + f.command("job run %s", j.Name)
 	since := func(t time.Time) string { return ago(f.Time.Sub(t)) }
 
