@@ -36,7 +36,7 @@ func main() {
 	flag.StringVar(&cfg.Addr, "addr", "", "the address for clients, if the replicas share a host")
 	flag.StringVar(&cfg.Listen, "listen", "", "this replica's route, if the replicas share a host")
 	routes := flag.String("routes", "", "HOST:PORT of all three replicas, separated by commas")
-	httpAddr := flag.String("http", ":8223", "the address of /livez and /readyz")
+	httpAddr := flag.String("http", ":8223", "the address of /livez?hung=fail and /readyz")
 	flag.Parse()
 	if cfg.Credentials == "" || cfg.StoreDir == "" || *routes == "" {
 		log.Fatal("-credentials, -routes and -store are required")
@@ -94,7 +94,7 @@ func run(ctx context.Context, cfg embedded.Config, httpAddr string) error {
 	defer node.Leave(ctx)
 	probes.SetNode(ctx, node)
 
-	e, err := election.New(node, election.Config{Name: "counter"})
+	e, err := election.New(node, election.Config{Name: "counter", Service: true})
 	if err != nil {
 		return err
 	}

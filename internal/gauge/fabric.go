@@ -19,7 +19,7 @@ var (
 	ProblemCodes   = &Family{Name: "problems_by_code", Help: "Problems that fabric-node status shows, including consequences. A code has a sample only while it occurs.", Labels: []string{"code"}}
 	ProblemObjects = &Family{Name: "problems_by_object", Help: "1 for each problem that fabric-node status shows, including consequences, for up to 100 objects per code. The object is the election, job, group, lock, member or server, and is empty for the whole fabric.", Labels: []string{"code", "severity", "object"}}
 	Stalled        = &Family{Name: "stalled", Help: "1 while NATS does not accept writes, so that no member can renew its lease."}
-	Led            = &Family{Name: "election_led", Help: "1 if the election has a leader, 0 if its leader failed and no candidate has taken over. Absent for jobs and after a resignation.", Labels: []string{"election"}}
+	Led            = &Family{Name: "election_led", Help: "1 if the election has a leader, 0 if its leader failed and no candidate has taken over. After a resignation, 0 for a service and otherwise absent. Absent for jobs.", Labels: []string{"election"}}
 	PreemptionLoop = &Family{Name: "election_preemption_loop", Help: "1 while a preferred candidate keeps taking over and failing. Absent otherwise.", Labels: []string{"election"}}
 	Unheld         = &Family{Name: "unheld_indices", Help: "Indices or partitions that no running member holds.", Labels: []string{"group"}}
 	Reserved       = &Family{Name: "reserved_indices", Help: "Those of the unheld indices or partitions that are reserved for a member that is gone.", Labels: []string{"group"}}
