@@ -229,7 +229,14 @@ func (c *cronHosts) runManually() {
 // result.
 func (c *cronHosts) awaitReports(want status.Result, problem string) {
 	for _, differs := range []func() string{
-		func() string { out, _ := c.output("status", "-o", "json"); return c.checkStatus(out, want, problem) },
+		func() string {
+			out, _ := c.output("status", "-o", "json")
+			var f status.Fabric
+			if json.Unmarshal([]byte(out), &f) == nil && len(f.Jobs) == 1 {
+				c.took = f.Jobs[0].LastTook // it tells this run from the previous one, which the dashboard may still show
+			}
+			return c.checkStatus(out, want, problem)
+		},
 		func() string { return c.checkStatus(c.get("/status.json"), want, problem) },
 		func() string { return c.checkMetrics(want, problem) },
 		func() string {
@@ -254,9 +261,8 @@ func (c *cronHosts) checkStatus(text string, want status.Result, problem string)
 		return text
 	}
 	j, done := f.Jobs[0], c.lines("done")
-	c.took = j.LastTook
 	named := len(f.Problems) == 1 && strings.HasPrefix(f.Problems[0].Text, problem) && strings.HasPrefix(f.Problems[0].Next, "fabric-node job show nightly -k t -e production")
-	if j.Result != want || c.daysSince(j.Success) != c.day-c.success || len(done) > 0 && j.By != done[0] ||
+	if j.Result != want || j.LastTook != c.took || c.daysSince(j.Success) != c.day-c.success || len(done) > 0 && j.By != done[0] ||
 		problem == "" && len(f.Problems) > 0 || problem != "" && !named {
 		return text
 	}
