@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/natsfabric/natsfabric/election"
@@ -26,8 +27,9 @@ type jobHosts struct {
 	midnight time.Time
 	hosts    map[string]*jobHost
 
-	mu     sync.Mutex // guards starts
-	starts []string
+	mu         sync.Mutex // guards the fields below
+	starts     []string
+	lastRunner string
 }
 
 type jobHost struct {
@@ -78,6 +80,7 @@ func (h *jobHosts) callOnce(pid string, period time.Duration) *jobHost {
 
 func (h *jobHosts) attempt(ctx context.Context, term *election.Term) error {
 	h.mu.Lock()
+	h.lastRunner = string(term.Run().PID)
 	h.starts = append(h.starts, fmt.Sprint(int(time.Since(h.midnight).Seconds())))
 	h.mu.Unlock()
 	return h.work(ctx, term)
@@ -93,10 +96,21 @@ func (h *jobHosts) stop(pid string) {
 	h.hosts[pid].cancel()
 	<-h.hosts[pid].ended
 	leave(h.t, h.hosts[pid].node)
+	synctest.Wait() // while the server still has its subscriptions, a Join would wait a second for its reply
 	delete(h.hosts, pid)
 }
 
+// stopAll ends the process of the last attempt last, so that no other resumes its run meanwhile.
 func (h *jobHosts) stopAll() {
+	h.mu.Lock()
+	runner := h.lastRunner
+	h.mu.Unlock()
+
+	for pid := range h.hosts {
+		if pid != runner {
+			h.stop(pid)
+		}
+	}
 	for pid := range h.hosts {
 		h.stop(pid)
 	}

@@ -23,7 +23,10 @@ func TestFullDeadLetterStreamIsNamed(t *testing.T) {
 
 		cfg := consume.Config{Stream: "ORDERS", Group: "g", DeadLetter: "PARKED"}
 		c := natstest.Must(consume.Join(t.Context(), join(t, s.Link(), "a"), cfg))(t)
-		go c.Handle(t.Context(), func(context.Context, *consume.Message) error { return consume.ErrPermanent })
+		ended := natstest.Go(func() error {
+			return c.Handle(t.Context(), func(context.Context, *consume.Message) error { return consume.ErrPermanent })
+		})
+		t.Cleanup(func() { <-ended })
 		natstest.Request(t, nc, "orders.ada", nil)
 		problemsAfter := func(d time.Duration) string {
 			time.Sleep(d)

@@ -99,10 +99,13 @@ func TestConsumeSurvivesFaults(t *testing.T) {
 		var handled sync.Map
 		for _, pid := range []fabric.PID{"a", "b"} {
 			c := natstest.Must(consume.Join(t.Context(), f.Join(pid), consume.Config{Stream: "ORDERS", Group: "billing", KeyToken: 2}))(t)
-			go c.Handle(t.Context(), func(_ context.Context, m *consume.Message) error {
-				handled.Store(m.Sequence, true)
-				return nil
+			ended := natstest.Go(func() error {
+				return c.Handle(t.Context(), func(_ context.Context, m *consume.Message) error {
+					handled.Store(m.Sequence, true)
+					return nil
+				})
 			})
+			t.Cleanup(func() { <-ended })
 		}
 		for _, fault := range []func(){func() {}, f.RestartServer, func() { f.Crash("a") }} {
 			fault()
