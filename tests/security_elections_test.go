@@ -23,6 +23,7 @@ func limitedToReports(t *testing.T, atMost int) *securedFabric {
 }
 
 func TestLimitedCandidateCannotRunAnotherJob(t *testing.T) {
+	natstest.Gate(t)
 	t.Parallel()
 	r := limitedToReports(t, 0)
 	ctx := natstest.Within(t, waitTimeout)

@@ -47,6 +47,7 @@ func TestJWTExpiryIsNamed(t *testing.T) {
 }
 
 func TestDoctorFindsAWildcardSubscriber(t *testing.T) {
+	natstest.Gate(t)
 	s := natstest.Start(t)
 	nc := s.Connect()
 	check := func(what string, want bool) {

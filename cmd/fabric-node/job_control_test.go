@@ -11,6 +11,7 @@ import (
 )
 
 func TestJobPauseAndResume(t *testing.T) {
+	natstest.Gate(t)
 	t.Parallel()
 	s := natstest.Start(t)
 	shop := inShop(t, s.URL())

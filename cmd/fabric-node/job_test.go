@@ -88,6 +88,7 @@ func TestFirstRunInAMistypedFabric(t *testing.T) {
 }
 
 func TestElectionVerbs(t *testing.T) {
+	natstest.Gate(t)
 	t.Parallel()
 	s := natstest.Start(t)
 	shop := inShop(t, s.URL())

@@ -51,6 +51,7 @@ func TestCreateInAccount(t *testing.T) {
 
 // A limit that no waiting changes is an error at once, and is named.
 func TestCreateRefused(t *testing.T) {
+	natstest.Gate(t)
 	for limits, want := range map[string]string{
 		"max_mem: 64M, max_file: 0": "max_file",
 		"max_mem: 64M, max_file: 64M, max_bytes_required: true, disk_max_stream_bytes: 1000": "max_stream_bytes",
