@@ -21,6 +21,7 @@ import (
 
 // The doctor reaches a member's messages, and reads the bucket either from the member's JetStream or from another.
 func TestDoctorFindsASecondBucket(t *testing.T) {
+	natstest.Gate(t)
 	hub, other := natstest.Start(t), natstest.Start(t)
 	cfg := fabric.Config{Cluster: "c", Env: "test", PID: "a", URL: hub.URL()}
 	node := natstest.Must(fabric.Join(t.Context(), cfg))(t)
