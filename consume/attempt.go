@@ -148,6 +148,13 @@ func (c *Consumer) callHandler(ctx context.Context, item workItem, m *Message, p
 		err = c.handler(ctx, m)
 		item.timer.Pause()
 	}
+
+	// The end of Handle's context reaches the scope through a goroutine, which may not have run yet.
+	// An interrupted handler would then count as failed, and its message could be skipped.
+	if c.handleCtx.Err() != nil {
+		c.cancel(context.Cause(c.handleCtx))
+	}
+
 	if err == nil {
 		err = c.output.checkOutputs(m)
 	}

@@ -2,8 +2,10 @@ package consume
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -40,4 +42,50 @@ func TestLeaveWaitsForSlowRedelivery(t *testing.T) {
 			t.Errorf("Leave = %v after %v, want nil when the handlers have finished", err, time.Since(began))
 		}
 	})
+}
+
+// A handler may see the end of Handle's context before that of its own, for example because it has
+// canceled that context itself. Its error must not use up an attempt.
+func TestHandlerEndsTheContextOfHandle(t *testing.T) {
+	cases := map[string]struct {
+		result   error
+		wantLeft uint64
+	}{
+		"success":           {nil, 2},
+		"failure":           {errors.New("broken pipe"), 3},
+		"permanent failure": {ErrPermanent, 3},
+	}
+	for name, tc := range cases {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			b := newFixture(t, s)
+			b.send("ada", "ada", "ada")
+			a := b.member("a", Config{Attempts: 1})
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+
+			var calls atomic.Int32
+			err := a.Handle(ctx, func(context.Context, *Message) error {
+				calls.Add(1)
+				cancel()
+				return tc.result
+			})
+
+			if !errors.Is(err, context.Canceled) || calls.Load() != 1 {
+				t.Errorf("Handle = %v after %d calls, want context.Canceled after one", err, calls.Load())
+			}
+			if lag := b.lag(a); lag.Skips != 0 {
+				t.Errorf("%d messages were skipped, want none", lag.Skips)
+			}
+
+			var handled atomic.Uint64
+			b.join("b", Config{Attempts: 1}, func(context.Context, *Message) error {
+				handled.Add(1)
+				return nil
+			})
+			time.Sleep(10 * time.Second)
+			if got := handled.Load(); got != tc.wantLeft {
+				t.Errorf("the successor got %d messages, want %d", got, tc.wantLeft)
+			}
+		})
+	}
 }
