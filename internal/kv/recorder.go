@@ -101,6 +101,9 @@ func (b *Bucket) EnsureRecorder(ctx context.Context, size int64) error {
 	cfg := b.recorderConfig(have.Config.Replicas, max(size, minRecordBytes))
 	for n := 0; ; n++ { // retry after a timeout, because chooseRecorderSize may have reserved more than cfg.MaxBytes
 		err := b.setRecorder(ctx, verbUpdate, cfg)
+		if e := apiErrorOf(err); e != nil && e.lacksStorage() {
+			return b.updateRecorderOnFullServer(ctx, cfg, err)
+		}
 		if err == nil || apiErrorOf(err) != nil || pause.Backoff(ctx, n) != nil {
 			return err
 		}
@@ -128,7 +131,7 @@ func (b *Bucket) createRecorder(ctx context.Context, account *jetstream.AccountI
 		}
 	}
 	cfg, err := CreateStream(b.sourcelessRecorderConfig(bucket.Config.Replicas, minRecordBytes), 0, func(cfg jetstream.StreamConfig) error {
-		return b.setRecorder(ctx, verbCreate, cfg)
+		return b.setRecorderAwaitingStorage(ctx, verbCreate, cfg)
 	})
 	if e := apiErrorOf(err); e != nil && e.ErrCode == codeNameInUse {
 		return b.InspectRecorder(ctx) // another process has created it
