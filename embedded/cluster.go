@@ -49,8 +49,7 @@ func (cfg Config) setClusterOptions(o *server.Options) error {
 	case n != 3 && n != 5:
 		return fmt.Errorf("%w: %d routes: a cluster has 1, 3 or 5 full members, and every other server is a leaf node", ErrConfig, n)
 	case cfg.Listen == "":
-		return fmt.Errorf("%w: a member of a cluster needs Listen (--listen), an address that is among its Routes, "+
-			"or the credentials file that Init (fabric-node server init) has written", ErrConfig)
+		return errNoListen
 	}
 	host, port, err := parseListenAddr("Listen", cfg.Listen)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -50,26 +51,50 @@ func New() *File {
 	return &File{User: clientUser, Password: rand.Text(), System: rand.Text(), Cluster: rand.Text()}
 }
 
-// ReadOrCreate reads the file at path, and creates it first with [New] if it does not exist.
-func ReadOrCreate(path string) (*File, error) {
-	f, err := Read(path)
+// ReadOrCreate reads the file at path, and creates it first with [New] if it does not exist. It
+// reports whether this call has created the file.
+func ReadOrCreate(path string) (f *File, created bool, err error) {
+	f, err = Read(path)
 	if !errors.Is(err, fs.ErrNotExist) {
-		return f, err
+		return f, false, err
 	}
 	isContent := strings.Contains(path, `"password"`) || len(filepath.Base(path)) > maxNameLength
 	if isContent && smallfile.LooksLikeContent(path) { // the new file's name would be the secret
-		return nil, err
+		return nil, false, err
 	}
 
-	text, err := json.MarshalIndent(New(), "", "  ")
+	f = New()
+	text, err := json.MarshalIndent(f, "", "  ")
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	err = atomicfile.Create(path, append(text, '\n'), 0o600)
-	if err != nil && !errors.Is(err, fs.ErrExist) { // another server may have created it meanwhile
-		return nil, smallfile.HideName(err)
+	if errors.Is(err, fs.ErrExist) { // another server has created it meanwhile
+		f, err = Read(path)
+		return f, false, err
 	}
-	return Read(path)
+	if err != nil {
+		return nil, false, fmt.Errorf("%s does not exist, and cannot be created: %w; check the path, and that its volume is mounted",
+			smallfile.SafeName(path), smallfile.HideName(err))
+	}
+	return f, true, nil
+}
+
+// WarnCreated logs that a file which the user has named was created. The path may have been
+// mistyped. That is likely if the server's store has data, because an earlier start then had a file.
+func WarnCreated(log *slog.Logger, path string, storeHasData bool) {
+	if abs, err := filepath.Abs(path); err == nil {
+		path = abs
+	}
+
+	const remedy = "stop the server, delete the new file, and correct the path or copy the right file there"
+	if storeHasData {
+		log.Warn("THE STORE ALREADY HAS DATA, but the credentials file did not exist and was created with new passwords and no certificate "+
+			"authority, so existing clients and servers cannot log in; unless you meant to replace the passwords, "+remedy, "file", path)
+		return
+	}
+	log.Warn("the credentials file did not exist, so it was created with new passwords and no certificate authority; "+
+		"if you meant an existing file, "+remedy, "file", path)
 }
 
 // Read reads the file at path. It refuses a file that every user may access. Access by the file's
