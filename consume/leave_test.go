@@ -89,3 +89,31 @@ func TestHandlerEndsTheContextOfHandle(t *testing.T) {
 		})
 	}
 }
+
+// Several goroutines commit outputs, one after the other. Handle must not wait until each of them
+// has timed out.
+func TestHandleGivesUpStoringProgressInAnOutage(t *testing.T) {
+	withFixture(t, func(t *testing.T, b *fixture) {
+		a := b.member("a", Config{Output: b.bills(nil)})
+		ctx, cancel := context.WithCancel(t.Context())
+		done := natstest.Go(func() error {
+			return a.Handle(ctx, func(ctx context.Context, m *Message) error {
+				time.Sleep(5 * time.Millisecond)
+				return b.record(ctx, m)
+			})
+		})
+		time.Sleep(2 * time.Second)
+		b.publish(400, 200)
+		b.await(100)
+
+		a.link.Cut()
+		defer a.link.Heal()
+		time.Sleep(time.Second)
+		began := time.Now()
+		cancel()
+
+		if err := <-done; !errors.Is(err, context.Canceled) || time.Since(began) > 11*time.Second {
+			t.Errorf("Handle = %v after %v, want context.Canceled within 11 s", err, time.Since(began))
+		}
+	})
+}
