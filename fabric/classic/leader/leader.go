@@ -5,7 +5,11 @@
 //
 // and its constructor. Peers are the pids of all servers:
 //
-//	server, err := Raft.Open(ctx, fabric.Config{Cluster: "leader", PID: "1", URL: url}, Raft.Config{Peers: pids})
+//	server, err := Raft.Open(ctx, fabric.Config{Cluster: "leader", PID: "1", Login: login.Find},
+//		Raft.Config{Peers: pids})
+//
+// Give each process its own PID. login.Find, of package fabric/login, finds the NATS server and
+// its password.
 //
 // If main just returns without Close, the next start waits until the lease has expired, except on the same Linux machine.
 // New programs should use package election: its leader gets a context that ends before another process can lead, and
