@@ -1,0 +1,153 @@
+package embedded
+
+import (
+	"slices"
+
+	"github.com/nats-io/nats-server/v2/server"
+
+	"github.com/natsfabric/natsfabric/internal/detector"
+)
+
+// These times are in ticks of the detector.
+const (
+	// campaignTicks is longer than a replica waits after a vote request before it campaigns.
+	campaignTicks = 9
+	// splitVoteTicks is how long a candidate may wait for votes before the vote counts as split.
+	splitVoteTicks = 3
+	// afterLossTicks is how long elections are still retried when no peer is lost any more.
+	afterLossTicks = 50
+	// afterReturnTicks is how long a server that was lost helps to finish the elections.
+	afterReturnTicks = 20
+)
+
+// An electionStep is what a server does next for one Raft group.
+type electionStep int
+
+const (
+	stepWait electionStep = iota
+	// stepStartElection sends a vote request, because the leader is lost.
+	stepStartElection
+	// stepRetryElection sends another one, because the election has not produced a leader.
+	stepRetryElection
+	// stepTransfer passes this server's new leadership on to a follower.
+	stepTransfer
+)
+
+// An electionPlanner decides, without I/O, which Raft groups need help with an election.
+type electionPlanner struct {
+	tick        int
+	verdict     detector.Verdict
+	lossUntil   int // the first tick at which the loss of a peer no longer matters
+	returnUntil int // the same for the loss of this server
+	groups      map[string]*groupProgress
+}
+
+// A groupProgress is what the planner remembers about the election of one group.
+type groupProgress struct {
+	term        uint64
+	termSeenAt  int  // the tick at which the group was first seen in that term without a leader
+	retries     int  // since the group last had a leader
+	uncommitted int  // for how many ticks this server has led the group without committing
+	transferred bool // stepTransfer was returned
+}
+
+// advance starts the next tick. It reports whether the caller must call next for every group.
+func (p *electionPlanner) advance(v detector.Verdict) bool {
+	p.tick++
+	p.verdict = v
+	if len(v.Lost) > 0 {
+		p.lossUntil = p.tick + afterLossTicks
+	}
+	if v.SelfLost {
+		p.returnUntil = p.tick + afterReturnTicks
+	}
+
+	if p.tick >= max(p.lossUntil, p.returnUntil) {
+		p.groups = nil
+		return false
+	}
+	if p.groups == nil {
+		p.groups = map[string]*groupProgress{}
+	}
+	return true
+}
+
+// next returns the step for a group, given the state of this server's replica.
+func (p *electionPlanner) next(name string, g server.RaftzGroup) electionStep {
+	if g.PIndex == 0 { // the group is being created, or this replica has yet to copy it
+		return stepWait
+	}
+	progress := p.groups[name]
+	if progress == nil {
+		progress = &groupProgress{}
+		p.groups[name] = progress
+	}
+
+	hasReturned := p.tick < p.returnUntil && len(p.verdict.Missing) == 0
+	if hasReturned {
+		if step := progress.nextAfterReturn(g); step != stepWait {
+			return step
+		}
+	}
+	if p.tick < p.lossUntil {
+		return progress.nextAfterLoss(g, p.tick, p.verdict.Lost)
+	}
+	return stepWait
+}
+
+// nextAfterLoss returns the step of a server that has seen a peer lost. It retries an election that
+// fails, as after a split vote. Each retry doubles the timeout, so that an election on slow disks or
+// links can finish.
+func (s *groupProgress) nextAfterLoss(g server.RaftzGroup, tick int, lost []string) electionStep {
+	if g.Leader != "" {
+		s.term = 0
+		s.retries = 0
+		if slices.Contains(lost, g.Peers[g.Leader].Name) {
+			return stepStartElection
+		}
+		return stepWait
+	}
+
+	// A candidate begins a new term, so the timeout counts from the start of its campaign.
+	if g.Term != s.term {
+		s.term = g.Term
+		s.termSeenAt = tick
+	}
+	timeout := campaignTicks
+	if g.State == server.Candidate.String() {
+		timeout = splitVoteTicks
+	}
+	if tick-s.termSeenAt < timeout<<s.retries {
+		return stepWait
+	}
+	s.retries++
+	return stepRetryElection
+}
+
+// nextAfterReturn returns the step of a server that was lost and is back, as after a stall. If it
+// has returned during an election, it would otherwise delay that election in two ways, and turn a
+// short stall into a long outage.
+func (s *groupProgress) nextAfterReturn(g server.RaftzGroup) electionStep {
+	// Its last messages as the leader have reset the other replicas' timers to 4 to 9 s. Now that it
+	// has stepped down, no more can follow. The term after that of its last log entry is the one of
+	// the first vote request, so the retry has no effect if a replica has campaigned since.
+	nobodyCampaigned := g.Leader == "" && g.Vote == "" && g.Term == g.PTerm+1
+	if nobodyCampaigned && !g.CatchingUp {
+		return stepRetryElection
+	}
+
+	// If it wins with entries that only it has, the followers copy those at once. But nats-server
+	// commits them only at its next heartbeat, a second later. A follower that takes over need not
+	// wait for that.
+	waitsForCommit := g.State == server.Leader.String() && g.LeaderSince == nil && g.Committed < g.PIndex
+	if !waitsForCommit {
+		s.uncommitted = 0
+		return stepWait
+	}
+	s.uncommitted++
+	if s.uncommitted < 2 || s.transferred { // an ordinary commit takes less than a tick
+		return stepWait
+	}
+	s.transferred = true
+	return stepTransfer
+}
