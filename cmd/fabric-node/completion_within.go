@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/group"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/leader"
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/status"
@@ -20,15 +22,15 @@ var secondArgumentListers = map[string]func(name string) lister{
 
 func listCandidates(election string) lister {
 	return func(ctx context.Context, a *cli.App) ([]string, error) {
-		candidates, err := readCandidates(ctx, a, election)
-		return namesOf(candidates, func(c candidateObject) string { return string(c.PID) }), err
+		candidates, err := leader.ReadCandidates(ctx, a, election)
+		return cli.NamesOf(candidates, func(c leader.CandidateObject) string { return string(c.PID) }), err
 	}
 }
 
-func listGroupMembers(group string) lister {
+func listGroupMembers(name string) lister {
 	return func(ctx context.Context, a *cli.App) ([]string, error) {
-		_, g, err := findGroup(ctx, a, group)
-		return namesOf(g.Members, func(m status.Holder) string { return string(m.PID) }), err
+		_, g, err := group.Find(ctx, a, name)
+		return cli.NamesOf(g.Members, func(m status.Holder) string { return string(m.PID) }), err
 	}
 }
 
@@ -38,7 +40,7 @@ func listStuckMessages(group string) lister {
 		if i < 0 {
 			return nil
 		}
-		return namesOf(f.Streams[i].Stuck, func(k status.Stuck) string { return fmt.Sprint(k.Sequence) })
+		return cli.NamesOf(f.Streams[i].Stuck, func(k status.Stuck) string { return fmt.Sprint(k.Sequence) })
 	})
 }
 
@@ -50,6 +52,6 @@ func listRetriableMessages(group string) lister {
 			return nil, err
 		}
 		stuck, err := listStuckMessages(group)(ctx, a)
-		return append(stuck, namesOf(skipped, func(seq uint64) string { return fmt.Sprint(seq) })...), err
+		return append(stuck, cli.NamesOf(skipped, func(seq uint64) string { return fmt.Sprint(seq) })...), err
 	})
 }

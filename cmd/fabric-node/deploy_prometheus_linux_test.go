@@ -16,6 +16,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -46,7 +47,7 @@ var alertDelays = strings.NewReplacer("for: 1m", "for: 15s", "for: 2m", "for: 20
 // startPrometheus scrapes the processes at urls every four seconds.
 func startPrometheus(t *testing.T, program string, urls ...string) prometheusServer {
 	dir, address := t.TempDir(), freeAddress()
-	targets := must(json.Marshal(namesOf(urls, func(url string) string { return strings.TrimPrefix(url, "http://") })))
+	targets := must(json.Marshal(cli.NamesOf(urls, func(url string) string { return strings.TrimPrefix(url, "http://") })))
 	config := regexp.MustCompile(`targets: .*`).ReplaceAllString(readDeployFile(t, "monitoring/prometheus.yml"), "targets: "+string(targets))
 	// A scrape can take 3 s in an outage, and may not take longer than its interval.
 	config = strings.NewReplacer("scrape_interval: 15s", "scrape_interval: 4s", "evaluation_interval: 15s", "evaluation_interval: 1s").Replace(config)

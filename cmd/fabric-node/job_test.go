@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/leader"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -98,7 +99,7 @@ func TestElectionVerbs(t *testing.T) {
 	next := startInShop(t, s.URL(), "lead -i b --priority 7 billing", "echo started; exec sleep 100")
 	untilPrinted(t, `WAITING.*\nb +\S+ +7`, "election", "show", "billing", "-k", "shop", "-s", s.URL())
 	shop(exit.OK, "election show billing").stdout(" 7\n")
-	var shown electionShowObject
+	var shown leader.ShowObject
 	natstest.Check(t, json.Unmarshal([]byte(shop(exit.OK, "election show billing -o json").out), &shown))
 	if shown.PID != "a" || len(shown.Candidates) != 1 {
 		t.Errorf("election show prints %+v, want the leader a and one candidate", shown)

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 )
 
 // nameAlerts groups the alerts of a query by their problem code or, if they have none, by their name without its prefix.
@@ -51,7 +53,7 @@ func evaluateAlerts(t *testing.T, interval time.Duration, scrapes []map[string]f
 
 // seriesValues returns the values of a series in promtool's notation.
 func seriesValues(scrapes []map[string]float64, series string) string {
-	return strings.Join(namesOf(scrapes, func(scrape map[string]float64) string {
+	return strings.Join(cli.NamesOf(scrapes, func(scrape map[string]float64) string {
 		if value, ok := scrape[series]; ok {
 			return fmt.Sprintf("%f", value)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
 )
@@ -91,7 +92,7 @@ func (n *troubleFabric) events() (events []status.Event) {
 
 // history returns the texts of those events.
 func (n *troubleFabric) history() string {
-	return strings.Join(namesOf(n.events(), func(e status.Event) string { return e.Text }), "\n")
+	return strings.Join(cli.NamesOf(n.events(), func(e status.Event) string { return e.Text }), "\n")
 }
 
 // leaderAt returns who led billing at a moment, according to history --at.

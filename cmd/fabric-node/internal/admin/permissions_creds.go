@@ -1,0 +1,68 @@
+package admin
+
+import (
+	"fmt"
+
+	"github.com/nats-io/jwt/v2"
+	"github.com/nats-io/nkeys"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/smallfile"
+)
+
+// signingFlags say which key signs a user.
+type signingFlags struct {
+	seedFile string // has the seed of the account's key, or of one of its signing keys
+	account  string // the account's public key, if the seed is a signing key's
+	scoped   bool   // the signing key has a permissions template, so the user gets no permissions of its own
+}
+
+// credentialsFor signs a user with a new key for one process, and returns its credentials. It accepts only
+// a valid PID, because under a template a user named * would have everybody's permissions.
+func credentialsFor(cfg fabric.Config, s fabric.Scope, by signingFlags) (string, error) {
+	name, err := fabric.UserName(cfg.PID)
+	if err != nil {
+		return "", err
+	}
+	p, err := cfg.Permissions(s)
+	if err != nil {
+		return "", err
+	}
+	text, err := smallfile.ReadText(by.seedFile)
+	if err != nil {
+		return "", fmt.Errorf("signing key: %w", err)
+	}
+	defer clear(text)
+	signer, err := nkeys.ParseDecoratedNKey(text)
+	if err != nil { // the error of nkeys does not quote the seed; to be safe, name only the file
+		return "", fmt.Errorf("signing key %s: the file holds no seed", by.seedFile)
+	}
+	defer signer.Wipe()
+	user, err := nkeys.CreateUser()
+	if err != nil {
+		return "", err
+	}
+	defer user.Wipe()
+	public, err := user.PublicKey()
+	if err != nil {
+		return "", err
+	}
+	c := jwt.NewUserClaims(public)
+	c.Name, c.IssuerAccount = name, by.account
+	if by.scoped {
+		c.SetScoped(true)
+	} else {
+		all := p.All()
+		c.Pub.Allow, c.Sub.Allow = all.Publish, all.Subscribe
+	}
+	token, err := c.Encode(signer)
+	if err != nil {
+		return "", fmt.Errorf("sign the user %s: %w", cfg.PID, err)
+	}
+	seed, err := user.Seed()
+	if err != nil {
+		return "", err
+	}
+	creds, err := jwt.FormatUserConfig(token, seed)
+	return string(creds), err
+}
