@@ -1,5 +1,5 @@
-# .ci/run applies these linters to all code, including tests. CONTRIBUTING.md pins the version.
-# Rules about imports are not repeated here, because tests/arch_test.go checks them.
+# .ci/run applies these linters to all code, including tests. .ci/tools pins the version.
+# Rules about imports are not repeated here, because tests/repo/arch_test.go checks them.
 version: "2"
 run:
   timeout: 10m

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -50,9 +49,6 @@ func TestCallbackContract(t *testing.T) {
 		{"panic", (*callbackCell).checkPanic, func(col callbackColumn) bool { return col.survivesAPanic }},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			if slowCallbackRow.MatchString(row.name) {
-				natstest.Gate(t)
-			}
 			for _, col := range callbackColumns {
 				if (row.applies == nil || row.applies(col)) && (!col.onlyMoves || strings.Contains(row.name, "move")) {
 					natstest.RunBubble(t, col.name, func(t *testing.T, s *natstest.Server) { row.check(newCallbackCell(t, s, col)) })
@@ -61,9 +57,6 @@ func TestCallbackContract(t *testing.T) {
 		})
 	}
 }
-
-// slowCallbackRow matches the rows that only the gate runs.
-var slowCallbackRow = regexp.MustCompile("^hangs|^sends|outage$")
 
 // callbackFinishTimeout is long enough for a lease to end while Drain still waits.
 const callbackFinishTimeout = 20 * time.Second

@@ -1,7 +1,6 @@
-// Package tests is what no single package can test: loads, server clusters, real
-// processes, and the architecture itself. It runs in real time, against real
-// servers, on the loopback interface. docs/internals/testing.md says how to run the tests that
-// take long.
+// Package tests is what no single package can test: loads, server clusters and real processes.
+// It runs in real time, against real servers, on the loopback interface. docs/internals/testing.md
+// says how to run the tests that take long. Package repo has the checks of the repository itself.
 package tests
 
 import (
@@ -24,6 +23,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/checkout"
 )
 
 // waitTimeout limits every wait for something that normally takes well under a second.
@@ -110,6 +110,12 @@ func hasMembers(count int) func(fabric.View) bool {
 func numberedPID(i int) fabric.PID { return fabric.PID(strconv.Itoa(i)) }
 
 // must is for a step within an expression that fails only if the test or the machine is broken.
+// root is the module's directory, seen from this package's.
+const root = ".."
+
+// read returns a file of the module, and run the output of a command in the module's directory.
+var read, run = checkout.Read, checkout.Run
+
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)

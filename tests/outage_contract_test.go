@@ -16,6 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/checkout"
 	"github.com/natsfabric/natsfabric/lock"
 )
 
@@ -201,14 +202,14 @@ func TestOutageContractIsComplete(t *testing.T) {
 	}
 
 	exempt := "cmd examples tests " + strings.Join(slices.Collect(maps.Keys(outageExemptions)), " ")
-	for _, f := range goFiles(t) {
-		if f.test() || strings.Contains(f.dir(), "internal") || isUnderAny(exempt, f.dir()) {
+	for _, f := range checkout.GoFiles(t) {
+		if f.Test() || strings.Contains(f.Dir(), "internal") || checkout.IsUnderAny(exempt, f.Dir()) {
 			continue
 		}
-		for _, decl := range f.ast.Decls {
+		for _, decl := range f.AST.Decls {
 			name, ok := publicCallWithContext(decl)
-			name = f.dir() + "." + name
-			if ok && !rows[name] && !isUnderAny(exempt, name) {
+			name = f.Dir() + "." + name
+			if ok && !rows[name] && !checkout.IsUnderAny(exempt, name) {
 				t.Errorf("%s takes a context, and has no row in outageRows", name)
 			}
 			delete(rows, name)

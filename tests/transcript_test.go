@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/checkout"
 )
 
 // anyOutput is the line of a transcript that stands for any further output.
@@ -31,20 +32,20 @@ func TestTranscripts(t *testing.T) {
 	natstest.Gate(t)
 	t.Parallel()
 	ran := 0
-	for _, path := range documents(t) {
+	for _, path := range checkout.Documents(t) {
 		if doc := read(t, path); strings.Contains(doc, "\n```console\n") {
 			ran++
 			t.Run(path, func(t *testing.T) {
 				t.Parallel()
 				s := openShellSession(t)
-				for _, b := range blocks(doc) {
+				for _, b := range checkout.Blocks(doc) {
 					switch {
-					case b.fileName() != "":
-						write(t, filepath.Join(s.dir, b.fileName()), []byte(b.text))
-					case b.lang == "diff":
-						s.patchMain(b.text)
-					case b.lang == "console":
-						s.replay(b.text)
+					case b.FileName() != "":
+						write(t, filepath.Join(s.dir, b.FileName()), []byte(b.Text))
+					case b.Lang == "diff":
+						s.patchMain(b.Text)
+					case b.Lang == "console":
+						s.replay(b.Text)
 					}
 				}
 			})
@@ -84,7 +85,7 @@ func openShellSession(t *testing.T) *shellSession {
 	} {
 		natstest.Check(t, os.WriteFile(filepath.Join(bin, name), []byte("#!/bin/sh\n"+script+"\n"), 0o700))
 	}
-	writeModule(t, s.dir)
+	checkout.WriteModule(t, s.dir)
 
 	shell := exec.Command("bash", "-c", `set -m; while IFS= read -r -u 3 line; do eval "$line"; echo $'\n\001ready'; done; for job in $(jobs -p); do kill -9 -- -$job; done`)
 	shell.Dir = s.dir

@@ -21,7 +21,7 @@ jobs:
       - name: install the programs without which tests are skipped
         run: |
           micromamba create -y -p "$RUNNER_TEMP/tools" -c conda-forge kubernetes-server kubernetes-client etcd goreleaser
-          GOBIN=$RUNNER_TEMP/tools/bin go install "$(grep -o 'golang.org/x/exp/cmd/apidiff@[^ ]*' CONTRIBUTING.md)"
+          GOBIN=$RUNNER_TEMP/tools/bin go install "$(grep apidiff .ci/tools)"
           echo "$RUNNER_TEMP/tools/bin" >>"$GITHUB_PATH"
       - name: take the earlier reports
         run: |

@@ -1,4 +1,4 @@
-package tests
+package repo
 
 import (
 	"encoding/json"
@@ -14,14 +14,15 @@ import (
 	"testing"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/checkout"
 )
 
 // lockOrderPackages are the packages whose locks appear in the lock order in fabric/transport.go.
 var lockOrderPackages = []string{"fabric", "internal/publish", "internal/intake", "internal/mail", "internal/call", "internal/conn"}
 
 // mutexFields returns the mutexes that the structs of a file have, as Type.field.
-func mutexFields(f goFile) (all []string) {
-	for typ, s := range structs(f.ast) {
+func mutexFields(f checkout.GoFile) (all []string) {
+	for typ, s := range structs(f.AST) {
 		for _, field := range s.Fields.List {
 			sel, ok := field.Type.(*ast.SelectorExpr)
 			if !ok || sel.Sel.Name != "Mutex" && sel.Sel.Name != "RWMutex" {
@@ -36,16 +37,16 @@ func mutexFields(f goFile) (all []string) {
 }
 
 // lockOrder returns the files of the ordered packages, and the order of locks that one of them has.
-func lockOrder(t *testing.T) (files []goFile, order string) {
-	for _, f := range goFiles(t) {
-		if f.test() || !slices.Contains(lockOrderPackages, f.dir()) {
+func lockOrder(t *testing.T) (files []checkout.GoFile, order string) {
+	for _, f := range checkout.GoFiles(t) {
+		if f.Test() || !slices.Contains(lockOrderPackages, f.Dir()) {
 			continue
 		}
 		files = append(files, f)
-		for _, c := range f.ast.Comments {
+		for _, c := range f.AST.Comments {
 			if _, after, ok := strings.Cut(c.Text(), "# Lock order\n"); ok {
 				if order != "" {
-					t.Errorf("%s has a second order of locks", f.name)
+					t.Errorf("%s has a second order of locks", f.Name)
 				}
 				order = after
 			}
@@ -251,17 +252,17 @@ func TestLocksAreTakenInOrder(t *testing.T) {
 	var known []string
 	files, order := lockOrder(t)
 	for _, f := range files {
-		if src := instrumentLocks(t, f.name); src != nil {
-			lay(f.name, src)
+		if src := instrumentLocks(t, f.Name); src != nil {
+			lay(f.Name, src)
 		}
 		for _, l := range mutexFields(f) {
-			known = append(known, filepath.Base(f.dir())+"."+l)
+			known = append(known, filepath.Base(f.Dir())+"."+l)
 		}
 	}
 	data := natstest.Must(json.Marshal(map[string]map[string]string{"Replace": replace}))(t)
 	lay("overlay.json", data)
 	seen := filepath.Join(dir, "seen")
-	run(t, "env", "LOCKS_SEEN="+seen, "go", "test", "-count=1", "-vet=off", "-overlay", filepath.Join(dir, "overlay.json"),
+	checkout.Run(t, "env", "LOCKS_SEEN="+seen, "go", "test", "-count=1", "-vet=off", "-overlay", filepath.Join(dir, "overlay.json"),
 		"-run", "^Test("+lockOrderTests+")$", "./fabric")
 	text := natstest.Must(os.ReadFile(seen))(t)
 	may := allowedLockPairs(t, order, known)

@@ -1,4 +1,4 @@
-package tests
+package repo
 
 import (
 	"go/ast"
@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/checkout"
 )
 
 var quotedTestName = regexp.MustCompile("`(Test[A-Z]\\w+)`")
@@ -30,14 +31,14 @@ func (p packageFunctions) add(file *ast.File) {
 func testFunctions(t *testing.T) map[string]packageFunctions {
 	t.Helper()
 	packages := map[string]packageFunctions{}
-	for _, f := range goFiles(t) {
-		if !f.test() {
+	for _, f := range checkout.GoFiles(t) {
+		if !f.Test() {
 			continue
 		}
-		if packages[f.dir()] == nil {
-			packages[f.dir()] = packageFunctions{}
+		if packages[f.Dir()] == nil {
+			packages[f.Dir()] = packageFunctions{}
 		}
-		packages[f.dir()].add(f.ast)
+		packages[f.Dir()].add(f.AST)
 	}
 	return packages
 }
@@ -98,9 +99,9 @@ func TestMarksOfTestsAreRecognized(t *testing.T) {
 // Every guarantee has a row that names its tests, and .ci/run runs at least one test of every row.
 func TestGuaranteesAreTested(t *testing.T) {
 	const page = "docs/internals/guarantee-tests.md"
-	rows := read(t, page)
+	rows := checkout.Read(t, page)
 
-	guarantees := strings.Split(read(t, "docs/reference/guarantees.md"), "\n### ")[1:]
+	guarantees := strings.Split(checkout.Read(t, "docs/reference/guarantees.md"), "\n### ")[1:]
 	if len(guarantees) < 20 {
 		t.Errorf("docs/reference/guarantees.md has %d guarantees", len(guarantees))
 	}
@@ -141,7 +142,7 @@ func TestGuaranteesAreTested(t *testing.T) {
 // The scripts find most tests by their marks. A test that skips itself unless a flag is set must be
 // named in a script, or nothing would ever run it.
 func TestScriptsRunTheTestsThatNeedAFlag(t *testing.T) {
-	scripts := read(t, ".ci/night") + read(t, ".ci/release")
+	scripts := checkout.Read(t, ".ci/night") + checkout.Read(t, ".ci/release")
 	skipsByFlag := func(s *ast.IfStmt) bool {
 		return len(inspect[*ast.StarExpr](s.Cond)) > 0 && callsSkip(s.Body)
 	}

@@ -1,4 +1,4 @@
-package tests
+package repo
 
 import (
 	"github.com/natsfabric/natsfabric/balance"
