@@ -74,14 +74,7 @@ func (o *observer) follow(g *Group) {
 	for {
 		v, changed := g.views.View()
 		g.loseShare() // accept the view whatever its epoch, because epochs restart when a group is recreated
-		g.applyUpdate(viewUpdate{
-			share: shareInView("", v), parts: partitionsOf("", g.cfg.Zone, v, ""),
-			members: sync.OnceValue(func() []Placed {
-				placed, _ := placements("", v)
-				return placed
-			}),
-			force: true,
-		})
+		g.applyUpdate(observedUpdate(v, g.cfg.Zone))
 		select {
 		case <-changed:
 		case <-g.ctx.Done():
@@ -90,6 +83,18 @@ func (o *observer) follow(g *Group) {
 			g.end(context.Cause(g.node.Context()))
 			return
 		}
+	}
+}
+
+// observedUpdate returns v from the perspective of a process in zone that is not one of its members.
+func observedUpdate(v *roster.View, zone string) viewUpdate {
+	return viewUpdate{
+		share: shareInView("", v), parts: partitionsOf("", zone, v, ""),
+		members: sync.OnceValue(func() []Placed {
+			placed, _ := placements("", v)
+			return placed
+		}),
+		inView: true, force: true,
 	}
 }
 

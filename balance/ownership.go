@@ -31,7 +31,14 @@ func (o *ownership) applyView(v *roster.View) (lost placement.Set) {
 	if v.Epoch <= o.epoch || !ok || membershipOf(self) != o.id {
 		return ""
 	}
-	o.epoch, o.allowed, o.revokedAt = v.Epoch, placement.Set(self.Slots), self.RevokedAt
+
+	granted := placement.Set(self.Slots)
+	if !placement.Eligible(self) {
+		// The member gains nothing, although a coordinator of an earlier release may have passed on
+		// the partitions of this PID's previous membership.
+		granted = granted.Intersect(o.allowed)
+	}
+	o.epoch, o.allowed, o.revokedAt = v.Epoch, granted, self.RevokedAt
 	lost = o.held.Without(o.allowed)
 	o.held = o.held.Intersect(o.allowed)
 	return lost

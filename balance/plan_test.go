@@ -51,6 +51,9 @@ func (p *planner) churn() {
 	case p.r.IntN(5) == 0: // restarted at once, elsewhere
 		p.inc++
 		m.Inc, m.Membership, m.Zone = p.inc, p.r.Uint64(), fmt.Sprint("z", p.r.IntN(3))
+	case p.r.IntN(5) == 0: // left the group and joined it again at once
+		m.Membership = p.r.Uint64()
+		m.Idle = p.r.IntN(2) == 0
 	case p.r.IntN(8) == 0: // a record that is not ours
 		m.Zone = "elsewhere"
 	case p.r.IntN(2) == 0:
@@ -104,8 +107,8 @@ func (p *planner) step() (changed bool) {
 	return changed
 }
 
-// check checks that no index has two members, and that no member gets an index which another may still
-// hold.
+// check checks that no index has two members, that no member gets an index which another may still
+// hold, and that a member which may not work gets nothing.
 func (p *planner) check(next *roster.View) {
 	p.t.Helper()
 	type place struct { // what nobody shares
@@ -129,6 +132,11 @@ func (p *planner) check(next *roster.View) {
 		if placement.Set(m.Slots).Intersect(placement.Set(m.Revoking)) != "" || m.RevokedAt > next.Epoch {
 			p.t.Fatalf("%+v has what it is giving up", m)
 		}
+		old, _ := p.view.Find(m.PID)
+		hadWork := membershipOf(old) == membershipOf(m) && old.Slots+old.Revoking != ""
+		if !placement.Eligible(m) && !hadWork && m.Slots+m.Revoking != "" {
+			p.t.Fatalf("%+v may not work, and got something after %+v", m, old)
+		}
 	}
 	if !p.k.Strict() {
 		return
@@ -150,12 +158,17 @@ func (p *planner) check(next *roster.View) {
 // what they asked for.
 func FuzzPlan(f *testing.F) {
 	for i := range placement.Kinds {
-		f.Add(uint64(i), uint8(i), 60)
+		for seed := range uint64(4) {
+			f.Add(uint64(i)+seed, uint8(i), 60)
+		}
 	}
 	f.Add(uint64(103), uint8('9'), 60) // in the end all are passive
 	f.Fuzz(func(t *testing.T, seed uint64, which uint8, steps int) {
 		k := placement.Kinds[int(which)%len(placement.Kinds)]
 		p := newPlanner(t, seed, k)
+		if seed%2 == 1 { // with a budget, a member keeps for a while what it should not have
+			p.viewPlanner.moveBudget = func(parts int) int { return parts / 4 }
+		}
 		for range min(max(steps, 0), 80) {
 			p.churn()
 			p.learn(false)
