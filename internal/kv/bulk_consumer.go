@@ -12,12 +12,16 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 const (
 	// bulkReplyTimeout is how long a bulk read waits for the server's next message.
 	bulkReplyTimeout = 2 * time.Second
+	// bulkCreateTimeout is how much longer than a round trip the creation of the consumer may take.
+	// A cluster may place the consumer on a server that has just frozen, and then never replies.
+	bulkCreateTimeout = 500 * time.Millisecond
 	// bulkConsumerTTL is when the server removes the consumer of a reader that has crashed.
 	bulkConsumerTTL = 10 * time.Second
 	// A pull asks for about bulkPullBytes, judging by the records so far, because renewals of a
@@ -100,7 +104,7 @@ func (c *bulkConsumer) create(ctx context.Context) error {
 		return err
 	}
 
-	reply, err := c.receive(ctx)
+	reply, err := c.awaitCreation(ctx)
 	if err != nil {
 		return err
 	}
@@ -111,6 +115,26 @@ func (c *bulkConsumer) create(ctx context.Context) error {
 	c.name = info.Name
 	c.maxBatch = min(cmp.Or(info.Config.MaxRequestBatch, maxBulkPull), maxBulkPull)
 	return nil
+}
+
+// awaitCreation returns the reply to the request that creates the consumer. It waits for
+// bulkCreateTimeout, and then for as long as one read from the bucket takes. So a slow link gets the
+// time that it needs.
+func (c *bulkConsumer) awaitCreation(ctx context.Context) (*nats.Msg, error) {
+	limited, cancel := context.WithTimeout(ctx, bulkCreateTimeout)
+	defer cancel()
+	reply, err := c.inbox.NextMsgWithContext(limited)
+	if !errors.Is(err, context.DeadlineExceeded) {
+		return reply, err
+	}
+
+	if _, err := c.b.Get(ctx, bucketkey.Open); err != nil {
+		return nil, err
+	}
+	if queued, _, _ := c.inbox.Pending(); queued == 0 {
+		return nil, errors.New("the consumer's server does not reply")
+	}
+	return c.receive(ctx)
 }
 
 // delete does not wait for the reply. If the request is lost, the consumer expires.

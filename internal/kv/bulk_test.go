@@ -203,3 +203,35 @@ func TestBulkListWithoutRoomForAConsumer(t *testing.T) {
 		wantRecords(t, "BulkList", natstest.Must(b.BulkList(t.Context(), bulkPattern))(t), b)
 	})
 }
+
+// A cluster may place the consumer on a server that has just frozen, and then never replies.
+func TestBulkListGivesUpOnItsConsumerEarly(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		s.RelayAPI(func(m *nats.Msg) bool { return strings.Contains(m.Subject, "CONSUMER.CREATE") })
+		b, _, _ := opened(t, s, func(c *kv.Config) { c.Domain = natstest.RelayDomain })
+		writeKeys(t, b, 0, 70)
+
+		began := time.Now()
+		got := natstest.Must(b.BulkList(t.Context(), bulkPattern))(t)
+		if took := time.Since(began); took > 600*time.Millisecond {
+			t.Errorf("BulkList took %v, want about 500 ms", took)
+		}
+		wantRecords(t, "BulkList", got, b)
+	})
+}
+
+func TestBulkListOverASlowLink(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		writer, _, _ := opened(t, s)
+		writeKeys(t, writer, 0, 70)
+		link := s.Link()
+		link.Delay(700 * time.Millisecond)
+		nc := s.Connect(nats.InProcessServer(link))
+
+		got := natstest.Must(newHandle(t, nc).BulkList(t.Context(), bulkPattern))(t)
+		if requests := nc.Stats().OutMsgs; requests > 10 {
+			t.Errorf("%d requests, want the few of a bulk read", requests)
+		}
+		wantRecords(t, "BulkList", got, writer)
+	})
+}
