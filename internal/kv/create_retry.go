@@ -34,7 +34,7 @@ func retryBriefRefusal(ctx context.Context, cfg jetstream.StreamConfig, create f
 
 func (e *apiError) mayBeBrief(cfg jetstream.StreamConfig) bool {
 	if e.lacksStorage() {
-		// Other new fabrics may have reserved everything for a moment: see chooseRecorderSize. A
+		// A new fabric of release 0.6.0 or earlier may have reserved everything for a moment. A
 		// stream with a size limit falls back to a smaller one instead.
 		return cfg.MaxBytes <= 0
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
@@ -99,15 +100,28 @@ func (b *Bucket) EnsureRecorder(ctx context.Context, size int64) error {
 		size = b.chooseRecorderSize(ctx, account, have.Config.Replicas)
 	}
 	cfg := b.recorderConfig(have.Config.Replicas, max(size, minRecordBytes))
-	for n := 0; ; n++ { // retry after a timeout, because chooseRecorderSize may have reserved more than cfg.MaxBytes
-		err := b.setRecorder(ctx, verbUpdate, cfg)
-		if e := apiErrorOf(err); e != nil && e.lacksStorage() {
-			return b.updateRecorderOnFullServer(ctx, cfg, err)
-		}
+	for n := 0; ; n++ { // retry after a timeout, because a new recorder has no source until this update
+		err := b.updateRecorder(ctx, have.Config, cfg)
 		if err == nil || apiErrorOf(err) != nil || pause.Backoff(ctx, n) != nil {
 			return err
 		}
 	}
+}
+
+// updateRecorder changes the recorder's settings from have to want.
+func (b *Bucket) updateRecorder(ctx context.Context, have, want jetstream.StreamConfig) error {
+	err := b.setRecorder(ctx, verbUpdate, want)
+	if e := apiErrorOf(err); e != nil && e.lacksStorage() && isLeftReservation(have) && want.MaxBytes <= have.MaxBytes {
+		return fmt.Errorf("%w; the server has reserved more than it has, and refuses all updates; delete the empty history with: %s",
+			err, advice.Target{}.NATS("stream rm %s", have.Name))
+	}
+	return err
+}
+
+// isLeftReservation reports whether a recorder is still the one with which a process of release
+// 0.6.0 or earlier has tested the server's storage, before that process was killed.
+func isLeftReservation(cfg jetstream.StreamConfig) bool {
+	return len(cfg.Sources) == 0 && cfg.MaxBytes > RecordBytes
 }
 
 // sourcelessRecorderConfig returns the settings of a recorder without its source. They are used while the
@@ -131,7 +145,7 @@ func (b *Bucket) createRecorder(ctx context.Context, account *jetstream.AccountI
 		}
 	}
 	cfg, err := CreateStream(b.sourcelessRecorderConfig(bucket.Config.Replicas, minRecordBytes), 0, func(cfg jetstream.StreamConfig) error {
-		return b.setRecorderAwaitingStorage(ctx, verbCreate, cfg)
+		return b.setRecorder(ctx, verbCreate, cfg)
 	})
 	if e := apiErrorOf(err); e != nil && e.ErrCode == codeNameInUse {
 		return b.InspectRecorder(ctx) // another process has created it
@@ -155,15 +169,27 @@ func (b *Bucket) checkStreamQuota(ctx context.Context, replicas int) error {
 	return err
 }
 
-// chooseRecorderSize returns how large the recorder may be. The account reports its limits, but the servers
-// do not. So it tests them by reserving spareBytes more than the recorder needs.
+// chooseRecorderSize returns how large the recorder may be.
 func (b *Bucket) chooseRecorderSize(ctx context.Context, account *jetstream.AccountInfo, replicas int) int64 {
 	limits := LimitsOf(account, replicas)
-	if limits.Bytes < RecordBytes+spareBytes ||
-		b.setRecorder(ctx, verbUpdate, b.sourcelessRecorderConfig(replicas, min(RecordBytes+spareBytes, limits.StreamBytes))) != nil {
+	if limits.Bytes < RecordBytes+spareBytes || !b.recorderWouldFit(ctx, replicas, min(RecordBytes+spareBytes, limits.StreamBytes)) {
 		return minRecordBytes
 	}
 	return min(RecordBytes, limits.StreamBytes)
+}
+
+// recorderWouldFit reports whether the server has the storage for a recorder of that size. It
+// reserves nothing, because other programs' streams would be refused meanwhile.
+//
+// The account reports its limits, but the servers do not, and JetStream has no dry run. So this
+// requests an update that JetStream must refuse, because it claims the subjects of the bucket.
+// JetStream checks the storage first, so the reason for the refusal is the answer. If the bucket has
+// just been deleted, the update succeeds, and the caller's next one undoes it.
+func (b *Bucket) recorderWouldFit(ctx context.Context, replicas int, size int64) bool {
+	cfg := b.sourcelessRecorderConfig(replicas, size)
+	cfg.Subjects = b.streamConfig(replicas, time.Now()).Subjects
+	e := apiErrorOf(b.setRecorder(ctx, verbUpdate, cfg))
+	return e != nil && e.ErrCode == codeSubjectOverlap
 }
 
 // setRecorder creates or updates the recorder.
@@ -175,9 +201,10 @@ func (b *Bucket) setRecorder(ctx context.Context, verb string, cfg jetstream.Str
 }
 
 // RepairRecorder corrects a recorder that an older release has created, and returns the differences. It
-// turns compression off, which takes effect when a server restarts, and adds the keys that this release
-// records. If replicas is not 0, the recorder gets that many replicas. With dry, it changes nothing. It
-// does nothing if there is no recorder, or if the user lacks the permission to read its settings.
+// turns compression off, which takes effect when a server restarts, frees a reservation that was
+// left behind, and adds the keys that this release records. If replicas is not 0, the recorder gets
+// that many replicas. With dry, it changes nothing. It does nothing if there is no recorder, or if
+// the user lacks the permission to read its settings.
 func (b *Bucket) RepairRecorder(ctx context.Context, replicas int, dry bool) ([]*ConfigError, error) {
 	info, err := b.InspectRecorder(ctx)
 	if errors.Is(err, ErrNoBucket) || errors.Is(err, ErrPermission) {
@@ -191,6 +218,10 @@ func (b *Bucket) RepairRecorder(ctx context.Context, replicas int, dry bool) ([]
 	if cfg.Compression != jetstream.NoCompression {
 		found = append(found, &ConfigError{b.cfg.Name, "compression of " + cfg.Name, "none", "s2"})
 		cfg.Compression = jetstream.NoCompression
+	}
+	if isLeftReservation(cfg) {
+		found = append(found, &ConfigError{b.cfg.Name, "max_bytes of " + cfg.Name, int64(RecordBytes), cfg.MaxBytes})
+		cfg.MaxBytes = RecordBytes
 	}
 	if replicas != 0 && cfg.Replicas != replicas {
 		found = append(found, &ConfigError{b.cfg.Name, "num_replicas of " + cfg.Name, replicas, cfg.Replicas})
@@ -209,7 +240,7 @@ func (b *Bucket) RepairRecorder(ctx context.Context, replicas int, dry bool) ([]
 	if dry || len(found) == 0 {
 		return found, nil
 	}
-	return found, b.setRecorder(ctx, verbUpdate, cfg)
+	return found, b.updateRecorder(ctx, info.Config, cfg)
 }
 
 // shrinkRecorder shrinks the recorder to minRecordBytes, so that there is space to create the bucket. It

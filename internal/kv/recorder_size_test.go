@@ -1,0 +1,86 @@
+package kv_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+const recorderStream = "fab_test_production_history"
+
+// Other programs create streams at any moment, and a process can be killed between two requests.
+func TestRecorderNeverReservesMoreThanItKeeps(t *testing.T) {
+	for _, tt := range []struct {
+		name        string
+		store, want int64
+	}{
+		{"enough storage", 1 << 30, kv.RecordBytes},
+		{"small server", 460 << 20, 1 << 20},
+	} {
+		natstest.RunBubble(t, tt.name, func(t *testing.T, s *natstest.Server) {
+			s.Tune(func(o *server.Options) { o.JetStreamMaxStore = tt.store })
+			s.Restart()
+			js := natstest.JetStream(t, s.Connect())
+			reserved := func() int64 {
+				stream, err := js.Stream(t.Context(), recorderStream)
+				if err != nil {
+					return 0
+				}
+				return stream.CachedInfo().Config.MaxBytes
+			}
+			s.RelayAPI(func(m *nats.Msg) bool {
+				if got := reserved(); got > tt.want {
+					t.Errorf("before %s, %d MiB are reserved, want at most %d", m.Subject, got>>20, tt.want>>20)
+				}
+				return false
+			})
+			b, _, _ := opened(t, s, func(c *kv.Config) { c.Domain = natstest.RelayDomain })
+
+			natstest.Check(t, b.EnsureRecorder(t.Context(), 0))
+
+			if got := reserved(); got != tt.want {
+				t.Errorf("the recorder has %d MiB, want %d", got>>20, tt.want>>20)
+			}
+		})
+	}
+}
+
+// Release 0.6.0 tested the server by reserving 512 MiB, which stayed if its process was killed.
+func TestReservationOfAnEarlierRelease(t *testing.T) {
+	for name, repair := range map[string]func(*testing.T, *kv.Bucket) error{
+		"EnsureRecorder": func(t *testing.T, b *kv.Bucket) error { return b.EnsureRecorder(t.Context(), 0) },
+		"RepairRecorder": func(t *testing.T, b *kv.Bucket) error {
+			_, err := b.RepairRecorder(t.Context(), 0, false)
+			return err
+		},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			b, nc, _ := opened(t, s)
+			left := jetstream.StreamConfig{Name: recorderStream, Subjects: []string{feed + "._"}, MaxBytes: 512 << 20}
+			natstest.CreateStream(t, natstest.JetStream(t, nc), left)
+
+			// Several such fabrics could reserve more than the server has. It then refuses every update.
+			stopRefusing := s.Intercept("$JS.API.STREAM.UPDATE."+recorderStream, func([]byte) []byte {
+				return []byte(`{"error":{"code":500,"err_code":10047,"description":"insufficient storage resources available"}}`)
+			})
+			if err, want := repair(t, b), "nats stream rm "+recorderStream; err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("on an overcommitted server: %v, want an error with %q", err, want)
+			}
+			stopRefusing()
+
+			natstest.Check(t, repair(t, b))
+			time.Sleep(time.Second)
+			cfg := natstest.Must(b.InspectRecorder(t.Context()))(t).Config
+			if len(cfg.Sources) != 1 || cfg.MaxBytes != kv.RecordBytes {
+				t.Errorf("the recorder has %d sources and %d MiB, want one and 64", len(cfg.Sources), cfg.MaxBytes>>20)
+			}
+		})
+	}
+}
