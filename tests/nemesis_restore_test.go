@@ -32,9 +32,7 @@ func (nm *nemesis) restoreBackup() (heal func()) {
 		time.Sleep(nemesisLease)
 		reconnect()
 		nm.awaitTermOf(nm.processes())
-		if !leader.old { // release 0.5.0 may never lead again
-			nm.awaitLeadsAlone(leader)
-		}
+		nm.awaitLeadsAlone(leader)
 	}
 }
 
