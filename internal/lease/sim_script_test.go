@@ -16,9 +16,12 @@ import (
 )
 
 // scripted runs f with a simulated server that does as its script says.
-func scripted(t *testing.T, f func(t *testing.T, w *simWorld)) {
+func scripted(t *testing.T, f func(t *testing.T, w *simWorld)) { scriptedReplicas(t, 1, f) }
+
+// scriptedReplicas is scripted with a bucket that states this number of replicas.
+func scriptedReplicas(t *testing.T, replicas int, f func(t *testing.T, w *simWorld)) {
 	natstest.FakeTime(t, func(t *testing.T) {
-		w := &simWorld{t: t, s: newSimServer(1)}
+		w := &simWorld{t: t, s: newSimServer(1), replicas: replicas}
 		defer w.s.close()
 		w.createBucket()
 		f(t, w)

@@ -121,3 +121,21 @@ func TestTraceSurvivesARenamedHeader(t *testing.T) {
 		t.Errorf("the program gets %v", h)
 	}
 }
+
+// A write that bounces during an election is stored soon after it, although nobody replies to the
+// question whether the stream exists.
+func TestBouncedWriteIsStoredSoonAfterAnElection(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		p := startSender(t, s, "a")
+		natstest.Check(t, p.send(deadline(t), "b", nil, nil))
+
+		for _, election := range []time.Duration{100 * time.Millisecond, 400 * time.Millisecond, time.Second} {
+			time.AfterFunc(election, s.Leaderless("fab_c1_test_mail", p.Subjects.MailAll()))
+			began := time.Now()
+			natstest.Check(t, p.send(deadline(t), "b", nil, nil))
+			if late := time.Since(began) - election; late < 0 || late > 800*time.Millisecond {
+				t.Errorf("stored %v after an election of %v, want within 0.8 s", late, election)
+			}
+		}
+	})
+}
