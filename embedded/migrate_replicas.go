@@ -1,72 +1,131 @@
 package embedded
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// replicateRestored scales a restored stream up to replicas, and makes all replicas report the same
-// creation time. The restored replica keeps the stream's original creation time, but new replicas report
-// the current time. After a leader change, a fabric would conclude that its bucket was recreated. So
-// replicateRestored moves the leadership to a new replica, and then replaces the restored one by scaling
-// down and up again.
-func replicateRestored(ctx context.Context, nc *nats.Conn, name string, replicas int) error {
-	if err := setReplicas(ctx, nc, name, replicas); err != nil {
-		return err
+// assignmentTimeout is how long a cluster may take to list a restored consumer. A server repeats its
+// request for that after 5 s.
+const assignmentTimeout = 10 * time.Second
+
+// replicateRestored scales a restored stream from one replica to replicas. want has the consumers of the
+// source. It returns the positions of the durable ones in the copy.
+func replicateRestored(ctx context.Context, nc *nats.Conn, name string, replicas int, want []consumerInfo) (map[string]uint64, error) {
+	// A cluster confirms a restore before it has assigned the consumers.
+	stream, consumers, err := awaitReplicas(ctx, nc, name, 1, want)
+	if err != nil || replicas <= 1 {
+		return ackFloors(consumers), err
 	}
-	first, err := awaitCurrentLeader(ctx, nc, name, replicas)
-	if err != nil {
-		return err
-	}
-	for leader := first; leader == first; {
-		if err := requestAPI(ctx, nc, fmt.Sprintf(server.JSApiStreamLeaderStepDownT, name), nil, nil); err != nil {
-			return fmt.Errorf("leader steps down: %w", err)
-		}
-		if leader, err = awaitCurrentLeader(ctx, nc, name, replicas); err != nil {
-			return err
+
+	if !stream.hasLimitsRetention() {
+		if err := inheritReplicas(ctx, nc, name, consumers); err != nil {
+			return nil, err
 		}
 	}
-	for _, n := range []int{1, replicas} {
-		if err := setReplicas(ctx, nc, name, n); err != nil {
-			return err
+	if err := updateStream(ctx, nc, name, func(config map[string]any) { config["num_replicas"] = replicas }); err != nil {
+		return nil, fmt.Errorf("%d replicas: %w", replicas, err)
+	}
+	_, consumers, err = awaitReplicas(ctx, nc, name, replicas, consumers)
+	return ackFloors(consumers), err
+}
+
+// hasLimitsRetention reports whether the stream is neither a work queue nor an interest stream.
+func (s streamInfo) hasLimitsRetention() bool { return s.Config["retention"] == "limits" }
+
+// inheritReplicas makes consumers that have their own number of replicas follow that of their stream. The
+// consumers of a work queue or an interest stream must have as many replicas as the stream. The servers
+// scale such a stream anyway, and it then never keeps a leader.
+func inheritReplicas(ctx context.Context, nc *nats.Conn, stream string, consumers []consumerInfo) error {
+	for _, c := range consumers {
+		if c.Config.Replicas == 0 {
+			continue
 		}
-		if _, err := awaitCurrentLeader(ctx, nc, name, n); err != nil {
-			return err
+
+		c.Config.Replicas = 0
+		request := server.CreateConsumerRequest{Stream: stream, Config: c.Config, Action: server.ActionUpdate}
+		err := retryAPI(ctx, nc, fmt.Sprintf(server.JSApiConsumerCreateT, stream)+"."+c.Name, request, nil)
+		expired := c.Config.Durable == "" && isAPIError(err, server.JSConsumerDoesNotExist)
+		if err != nil && !expired {
+			return fmt.Errorf("replicas of consumer %s: %w", c.Name, err)
 		}
 	}
 	return nil
 }
 
-// setReplicas changes the number of replicas of a stream.
-func setReplicas(ctx context.Context, nc *nats.Conn, name string, replicas int) error {
-	var info struct {
-		Config map[string]any `json:"config"`
+// awaitReplicas waits until a stream and its consumers have leaders, and all their replicas are up to
+// date. The consumers include those in want, unless they have expired.
+func awaitReplicas(ctx context.Context, nc *nats.Conn, name string, replicas int, want []consumerInfo) (streamInfo, []consumerInfo, error) {
+	for began := time.Now(); ; {
+		stream, err := readStream(ctx, nc, name)
+		if err != nil {
+			return stream, nil, err
+		}
+
+		pending := fmt.Sprintf("%d of %d replicas are current", stream.Cluster.countCurrent(), replicas)
+		if stream.Cluster.complete(replicas) {
+			consumers, complete, err := listConsumers(ctx, nc, name)
+			if err != nil {
+				return stream, nil, err
+			}
+			pending = cmp.Or(absentConsumer(consumers, want, time.Since(began)), laggingConsumer(stream, consumers, replicas))
+			if pending == "" && complete {
+				return stream, consumers, nil
+			}
+		}
+
+		if err := pause.For(ctx, retryInterval); err != nil {
+			return stream, nil, fmt.Errorf("%s: %w", cmp.Or(pending, "not all consumers reply"), err)
+		}
 	}
-	if err := requestAPI(ctx, nc, fmt.Sprintf(server.JSApiStreamInfoT, name), nil, &info); err != nil {
-		return err
-	}
-	info.Config["num_replicas"] = replicas
-	err := retryPlacement(ctx, func() error {
-		return requestAPI(ctx, nc, fmt.Sprintf(server.JSApiStreamUpdateT, name), info.Config, nil)
-	})
-	if err != nil {
-		return fmt.Errorf("%d replicas: %w", replicas, err)
-	}
-	return nil
 }
 
-// A replicaSet describes the servers that replicate a stream or a consumer.
-type replicaSet struct {
-	Leader   string `json:"leader"`
-	Replicas []struct {
-		Current bool `json:"current"`
-	} `json:"replicas"`
+// absentConsumer describes a consumer in want that is not listed, or returns "". One with an inactive
+// threshold may have expired, so it counts only for a while.
+func absentConsumer(listed, want []consumerInfo, waited time.Duration) string {
+	names := map[string]bool{}
+	for _, c := range listed {
+		names[c.Name] = true
+	}
+
+	for _, c := range want {
+		threshold := c.Config.InactiveThreshold
+		mayHaveExpired := threshold > 0 && waited > min(threshold, assignmentTimeout)
+		if !names[c.Name] && !mayHaveExpired {
+			return "consumer " + c.Name + " does not reply"
+		}
+	}
+	return ""
 }
+
+// laggingConsumer describes a consumer that lacks a current replica, or returns "".
+func laggingConsumer(stream streamInfo, consumers []consumerInfo, replicas int) string {
+	for _, c := range consumers {
+		n := replicas
+		switch {
+		case !stream.hasLimitsRetention():
+		case c.Config.Replicas > 0:
+			n = min(c.Config.Replicas, replicas)
+		case c.Config.Durable == "": // the servers do not replicate an ephemeral consumer by default
+			n = 1
+		}
+		if !c.Cluster.complete(n) {
+			return fmt.Sprintf("%d of %d replicas of consumer %s are current", c.Cluster.countCurrent(), n, c.Name)
+		}
+	}
+	return ""
+}
+
+// A replicaSet describes the servers that replicate a stream or a consumer. A standalone server leaves
+// it empty.
+type replicaSet server.ClusterInfo
 
 // countCurrent returns the number of replicas that are up to date, including the leader.
 func (s replicaSet) countCurrent() int {
@@ -79,98 +138,20 @@ func (s replicaSet) countCurrent() int {
 	return current
 }
 
+// complete reports whether there are so many replicas, all are up to date, and scaling has ended.
 func (s replicaSet) complete(replicas int) bool {
-	return s.Leader != "" && s.countCurrent() == replicas && len(s.Replicas) == replicas-1
+	hasLeader := s.Leader != "" || replicas == 1
+	return hasLeader && s.Desired == nil && s.countCurrent() == replicas && len(s.Replicas) == replicas-1
 }
 
-// awaitCurrentLeader waits until the stream has a leader and all replicas of the stream and its consumers
-// are up to date, and returns the leader's name. Scaling down any earlier could keep a replica that lacks
-// data.
-func awaitCurrentLeader(ctx context.Context, nc *nats.Conn, name string, replicas int) (string, error) {
-	tick := time.NewTicker(retryInterval)
-	defer tick.Stop()
-	for {
-		var info struct {
-			Cluster replicaSet `json:"cluster"`
-		}
-		try, cancel := context.WithTimeout(ctx, replyTimeout) // there is no reply while there is no leader
-		err := requestAPI(try, nc, fmt.Sprintf(server.JSApiStreamInfoT, name), nil, &info)
-		complete := err == nil && info.Cluster.complete(replicas)
-		if complete {
-			complete, err = consumersAreCurrent(try, nc, name, replicas)
-		}
-		cancel()
-		if complete {
-			return info.Cluster.Leader, nil
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return "", fmt.Errorf("%d of %d replicas are current: %w", info.Cluster.countCurrent(), replicas, errors.Join(context.Cause(ctx), err))
+// ackFloors returns, for each durable consumer, the stream sequence up to which it has acknowledged
+// every message. Ephemeral consumers can disappear at any time.
+func ackFloors(consumers []consumerInfo) map[string]uint64 {
+	floors := map[string]uint64{}
+	for _, c := range consumers {
+		if c.Config.Durable != "" {
+			floors[c.Name] = c.AckFloor.Stream
 		}
 	}
-}
-
-// consumersAreCurrent reports whether every consumer of a stream has a leader and all its replicas are up
-// to date. A consumer has as many replicas as the stream, unless it is configured with fewer.
-func consumersAreCurrent(ctx context.Context, nc *nats.Conn, stream string, replicas int) (bool, error) {
-	return allConsumers(ctx, nc, stream, func(c consumerInfo) bool {
-		want := replicas
-		if c.Config.Replicas > 0 {
-			want = min(c.Config.Replicas, replicas)
-		}
-		return c.Cluster.complete(want)
-	})
-}
-
-// consumerInfo has the fields of the server's consumer info that this package uses.
-type consumerInfo struct {
-	Name   string `json:"name"`
-	Config struct {
-		Durable  string `json:"durable_name"`
-		Replicas int    `json:"num_replicas"`
-	} `json:"config"`
-	AckFloor struct {
-		Stream uint64 `json:"stream_seq"`
-	} `json:"ack_floor"`
-	Cluster replicaSet `json:"cluster"`
-}
-
-// allConsumers reports whether the server lists every consumer of a stream, and ok returns true for each.
-func allConsumers(ctx context.Context, nc *nats.Conn, stream string, ok func(consumerInfo) bool) (bool, error) {
-	var list struct {
-		Total     int            `json:"total"`
-		Consumers []consumerInfo `json:"consumers"`
-	}
-	for offset := 0; offset == 0 || offset < list.Total; offset += len(list.Consumers) {
-		list.Consumers = nil
-		if err := requestAPI(ctx, nc, fmt.Sprintf(server.JSApiConsumerListT, stream), map[string]any{"offset": offset}, &list); err != nil {
-			return false, err
-		}
-		if len(list.Consumers) == 0 {
-			return list.Total == offset, nil // the server omits consumers that do not reply
-		}
-		for _, c := range list.Consumers {
-			if !ok(c) {
-				return false, nil
-			}
-		}
-	}
-	return true, nil
-}
-
-// ackFloors returns, for each durable consumer of a stream, the stream sequence up to which it has
-// acknowledged every message.
-func ackFloors(ctx context.Context, nc *nats.Conn, stream string) (map[string]uint64, error) {
-	all := map[string]uint64{}
-	complete, err := allConsumers(ctx, nc, stream, func(c consumerInfo) bool {
-		if c.Config.Durable != "" { // ephemeral consumers can disappear at any time
-			all[c.Name] = c.AckFloor.Stream
-		}
-		return true
-	})
-	if err == nil && !complete {
-		err = errors.New("not all consumers reply")
-	}
-	return all, err
+	return floors
 }

@@ -116,7 +116,7 @@ func TestMigrateWithoutAStore(t *testing.T) {
 	}
 }
 
-// TestMigrateAwaitsPlacement: servers that have just connected may believe that the others are offline.
+// TestMigrateAwaitsPlacement: servers may believe that the others are offline, or have no storage left.
 // Migrate waits until they know better.
 func TestMigrateAwaitsPlacement(t *testing.T) {
 	t.Parallel()
@@ -127,8 +127,12 @@ func TestMigrateAwaitsPlacement(t *testing.T) {
 	asked := 0
 	to, restored := scriptedJetStream(t, "KV_B", map[string]func() string{
 		server.JSApiStreamRestoreT: func() string {
-			if asked++; asked < 3 {
+			asked++
+			switch asked {
+			case 1:
 				return `{"error":{"code":400,"err_code":10005,"description":"no suitable peers for placement, peer offline"}}`
+			case 2:
+				return `{"error":{"code":400,"err_code":10005,"description":"no suitable peers for placement, insufficient storage"}}`
 			}
 			return `{"deliver_subject":"pieces"}`
 		},
@@ -153,9 +157,7 @@ func TestMigrateSeesLostPositions(t *testing.T) {
 	for range 2 {
 		natstest.Must(js.Publish(ctx, "s", nil))(t)
 	}
-	for _, durable := range []string{"d", ""} { // one without a name may be gone at any time
-		consume(t, s, durable, 1)
-	}
+	consume(t, s, "d", 1)
 	shutdown(t, alone)
 	for _, tt := range []struct{ lost, handed int }{{0, 1}, {2, 3}, {3, 3}} {
 		listed, deleted := 0, 0
@@ -163,8 +165,12 @@ func TestMigrateSeesLostPositions(t *testing.T) {
 			server.JSApiStreamRestoreT: func() string { return `{"deliver_subject":"pieces"}` },
 			server.JSApiStreamDeleteT:  func() string { deleted++; return `{"success":true}` },
 			server.JSApiConsumerListT: func() string {
+				listed++
+				if listed%2 == 1 { // a cluster assigns the consumers after it has confirmed the restore
+					return `{"total":0}`
+				}
 				floor := 1
-				if listed++; listed <= tt.lost {
+				if listed/2 <= tt.lost {
 					floor = 0
 				}
 				return fmt.Sprintf(`{"total":1,"consumers":[{"name":"d","config":{"durable_name":"d"},"ack_floor":{"stream_seq":%d}}]}`, floor)
@@ -180,6 +186,17 @@ func TestMigrateSeesLostPositions(t *testing.T) {
 	}
 }
 
+// A consumer that has expired in the copy does not keep Migrate waiting.
+func TestMigrateWithoutExpiredConsumers(t *testing.T) {
+	natstest.Slow(t)
+	t.Parallel()
+	store, _ := storeWith(t, otherStream{jetstream.StreamConfig{Name: "S"}, []jetstream.ConsumerConfig{{Durable: "d", InactiveThreshold: time.Hour}}})
+	to, _ := scriptedJetStream(t, "S", map[string]func() string{
+		server.JSApiStreamRestoreT: func() string { return `{"deliver_subject":"pieces"}` },
+	})
+	natstest.Must(embedded.Migrate(testContext(t), store, to, 1))(t)
+}
+
 // scriptedJetStream returns a connection to a server on which the test answers the JetStream API. answers
 // has a function for each subject template. The subject "pieces" receives the chunks of the stream, and
 // restored counts the complete streams.
@@ -193,7 +210,9 @@ func scriptedJetStream(t *testing.T, stream string, answers map[string]func() st
 		t.Helper()
 		natstest.Subscribe(t, to, subject, func(m *nats.Msg) { m.Respond([]byte(answer(m.Data))) })
 	}
-	say(server.JSApiAccountInfo, func([]byte) string { return "{}" })
+	say(server.JSApiStreams, func([]byte) string { return "{}" })
+	say(fmt.Sprintf(server.JSApiStreamInfoT, stream), func([]byte) string { return `{"config":{}}` })
+	say(fmt.Sprintf(server.JSApiStreamUpdateT, stream), func([]byte) string { return "{}" })
 	say("pieces", func(data []byte) string {
 		if len(data) == 0 {
 			restored.Add(1)
