@@ -4,6 +4,8 @@ package tests
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -15,6 +17,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/permission"
@@ -140,7 +143,9 @@ func runJobs(t *testing.T, e example) {
 	second, third := e.start(), e.start()
 	first.awaitOutput("picture 5 is resized")
 	_ = first.cmd.Process.Signal(syscall.SIGTERM) // on a busy machine it may be through
-	first.wait()
+	if first.wait() == 1 {
+		t.Errorf("a process that was asked to stop reports a failure:\n%s", printed(first))
+	}
 	second.succeeds()
 	third.succeeds()
 	for job := 1; job <= 100; job++ {
@@ -150,7 +155,8 @@ func runJobs(t *testing.T, e example) {
 	}
 }
 
-// Three hosts begin at the same time, and one of them does the job.
+// Three hosts begin at the same time, and one of them does the job. In another environment the job
+// has already failed, which a host must not report as a success.
 func runNightly(t *testing.T, e example) {
 	hosts := []*process{e.start(), e.start(), e.start()}
 	for _, p := range hosts {
@@ -158,6 +164,20 @@ func runNightly(t *testing.T, e example) {
 	}
 	if said := printed(hosts...); strings.Count(said, "uploading dump-") != 1 {
 		t.Errorf("the job was not done once:\n%s", said)
+	}
+
+	staging := join(t, e.url, "other", inShop, func(c *fabric.Config) { c.Env = "staging" })
+	job := natstest.Must(election.New(staging, election.Config{Name: "nightly"}))(t)
+	diskFull := errors.New("the disk is full")
+	_, err := job.Once(natstest.Within(t, waitTimeout), 12*time.Hour, func(context.Context, *election.Term) error { return diskFull })
+	if !errors.Is(err, diskFull) {
+		t.Fatalf("Once = %v, want %v", err, diskFull)
+	}
+
+	e.env = []string{"FABRIC_ENV=staging"}
+	late := e.start()
+	if code := late.wait(); code != 1 || !strings.Contains(printed(late), diskFull.Error()) {
+		t.Errorf("after a failed run, a host exits with %d, want 1 and the run's error:\n%s", code, printed(late))
 	}
 }
 

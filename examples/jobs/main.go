@@ -27,7 +27,7 @@ func main() {
 	defer stop()
 	cfg := fabric.Config{Cluster: "shop", Env: os.Getenv("FABRIC_ENV"), Login: login.Find}
 	cfg.Inbox.OnFull = fabric.DropNewest // nothing reads the inbox, so senders must not wait for it
-	if err := run(ctx, cfg, 100); err != nil {
+	if err := run(ctx, cfg, 100); err != nil && ctx.Err() == nil {
 		log.Fatal(err)
 	}
 }
@@ -41,17 +41,15 @@ func run(ctx context.Context, cfg fabric.Config, jobs int) error {
 	}
 	defer node.Leave(ctx)
 
-	working, stop := context.WithCancel(ctx)
+	// If Serve fails, Lead returns its error, so that no process runs without doing jobs.
+	ctx, stop := context.WithCancelCause(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	defer stop()
-	wg.Go(func() {
-		if err := node.Serve(working, "resize", 4, resize); working.Err() == nil {
-			log.Print(err)
-		}
-	})
+	defer stop(nil)
+	wg.Go(func() { stop(node.Serve(ctx, "resize", 4, resize)) })
 
-	e, err := election.New(node, election.Config{Name: "resize", Service: true})
+	// Service is not set, because nobody needs to lead once all jobs are done.
+	e, err := election.New(node, election.Config{Name: "resize"})
 	if err != nil {
 		return err
 	}
