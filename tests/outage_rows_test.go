@@ -47,7 +47,6 @@ func (c callContract) waiting() callContract {
 // outageCleanupTimes says how long some calls keep trying to store something after their deadline.
 var outageCleanupTimes = map[string]time.Duration{
 	"fabric.Node.Drain":       fabric.DefaultLease / 2,
-	"balance.Join":            fabric.DefaultLease / 2,
 	"consume.Consumer.Handle": balance.DefaultRevokeTimeout,
 	"election.Term.Note":      outageLease,
 	"election.Step":           outageLease,
