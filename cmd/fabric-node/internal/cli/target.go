@@ -3,22 +3,36 @@ package cli
 import (
 	"cmp"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/fabric/login"
 	"github.com/natsfabric/natsfabric/internal/address"
 	"github.com/natsfabric/natsfabric/internal/advice"
+	"github.com/natsfabric/natsfabric/internal/smallfile"
 )
 
 // Target returns the fabric and the server of this invocation, whether flags, variables or defaults chose them.
 func (a *App) Target() advice.Target {
-	t := advice.Target{Cluster: a.Opts.Cluster, Env: a.Opts.Env, Context: a.Opts.Context}
+	t := advice.Target{Cluster: a.Opts.Cluster, Env: a.Opts.Env, Context: a.advisedContext()}
 	server := a.namedServer()
 	if t.Context == "" {
 		server = cmp.Or(server, os.Getenv("NATS_URL"), fabric.DefaultURL)
 	}
 	t.Server = withoutCredentials(server)
 	return t
+}
+
+// advisedContext returns the context of this invocation. A path becomes absolute, because an advised
+// command may be run in another directory.
+func (a *App) advisedContext() string {
+	name := a.Opts.Context
+	isPath := strings.ContainsAny(name, `/\`) || strings.HasSuffix(name, ".json") && !slices.Contains(login.Contexts(), name)
+	if isPath {
+		return smallfile.Absolute(name)
+	}
+	return name
 }
 
 // Command returns a command line to advise that acts on the same fabric as this invocation. See [advice.Target.Command].

@@ -82,6 +82,11 @@ func TestEvents(t *testing.T) {
 			"fail          a on h, incarnation 5, epoch 9",
 		},
 		{events.Server{Type: "ready", URL: "nats://h:1", Version: "2.0"}, `{"type":"ready","url":"nats://h:1"}`, "ready         nats-server 2.0 at nats://h:1"},
+		{
+			events.Server{Type: "ready", URL: "nats://h:1", Version: "2.0", Context: "/a$b/c.json"},
+			`{"type":"ready","url":"nats://h:1","context":"/a$b/c.json"}`,
+			"ready         nats-server 2.0 at nats://h:1; others: --context '/a$b/c.json'",
+		},
 		{events.Server{Type: "stopping"}, `{"type":"stopping"}`, "stopping"},
 	} {
 		var object, line bytes.Buffer
