@@ -98,13 +98,22 @@ func (s *Session) ProgramFailed(err error) {
 }
 
 // ProgramInterrupted records that the process is about to leave because it was asked to. That is no
-// success, so Leave passes on an inherited failure, unless the program has run for StableAfter.
+// success, so Leave passes on an inherited failure, unless the program has run for StableAfter, or
+// has a failure of its own.
 func (s *Session) ProgramInterrupted() {
 	s.failures.mu.Lock()
 	defer s.failures.mu.Unlock()
-	if s.program.count > 0 {
+	if s.program.count > 0 && s.failures.onLeave == nil {
 		s.failures.onLeave = new(s.failures.inherited)
 	}
+}
+
+// ProgramResumed undoes ProgramFailed and ProgramInterrupted, because the process has started its
+// work again instead of leaving.
+func (s *Session) ProgramResumed() {
+	s.failures.mu.Lock()
+	defer s.failures.mu.Unlock()
+	s.failures.onLeave = nil
 }
 
 // inheritFailure continues the count of f, with which the previous process with this PID has left. So the problem
