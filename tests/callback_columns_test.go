@@ -37,7 +37,7 @@ type callbackColumn struct {
 	leaveStops     bool // Leave does not wait for the work, so it says "stop now"
 	returnsError   bool // run returns the function's error
 	logsError      bool // the node's logger gets the function's error
-	survivesAPanic bool // the function runs in the caller's goroutine, so the caller can recover
+	survivesAPanic bool // the panic reaches the caller's goroutine, so the caller can recover
 }
 
 var callbackColumns = []callbackColumn{
@@ -51,6 +51,7 @@ var callbackColumns = []callbackColumn{
 	{name: "Do", run: runDo, drainWaits: true, returnsError: true, survivesAPanic: true},
 	{name: "Acquire", run: runAcquire, leaveStops: true},
 	{name: "Handle", run: runHandle, move: moveShare, moveIsSilent: true, drainWaits: true, logsError: true},
+	{name: "Run", run: runTasks, move: moveShare, returnsError: true, logsError: true, survivesAPanic: true},
 	{name: "OnAssign", run: runInGroup(false), move: moveShare},
 	{name: "OnRevoke", run: runInGroup(true), move: moveShare},
 }
@@ -138,6 +139,12 @@ func runHandle(ctx context.Context, node *fabric.Node, f workFunc) error {
 		return err
 	}
 	return c.Handle(ctx, func(ctx context.Context, _ *consume.Message) error { return f(ctx) })
+}
+
+// runTasks works on the only partition of a strict group.
+func runTasks(ctx context.Context, node *fabric.Node, f workFunc) error {
+	cfg := balance.Config{Group: "work", Partitions: 1, Mode: balance.StrictIndex}
+	return balance.Run(ctx, node, cfg, func(ctx context.Context, _ *balance.Task) error { return f(ctx) })
 }
 
 // runInGroup works on the only partition of a strict group, as a program would: OnAssign starts f, and OnRevoke asks it

@@ -292,7 +292,7 @@ func (c *callbackCell) checkError() {
 
 func (c *callbackCell) checkPanic() {
 	c.end <- func() error { panic("boom") }
-	if err := natstest.Await(c.t, "the result", c.result); fmt.Sprint(err) != "recovered: boom" {
+	if err := natstest.Await(c.t, "the result", c.result); !strings.HasPrefix(fmt.Sprint(err), "recovered: boom") {
 		c.t.Errorf("the result is %v, want the panic", err)
 	}
 	natstest.AwaitWithin(c.t, 3*time.Second, "the successor", c.successor)

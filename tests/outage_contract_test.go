@@ -191,6 +191,7 @@ var outageExemptions = map[string]string{
 	"status/web":        "it does not block",
 	"fabric.Held":       "it does not block",
 	"balance.Static":    "it does not use NATS",
+	"balance.RunStatic": "it does not use NATS",
 }
 
 func TestOutageContractIsComplete(t *testing.T) {

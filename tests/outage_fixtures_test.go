@@ -96,6 +96,19 @@ func (c *outageCell) group(node *fabric.Node) *balance.Group {
 	return g
 }
 
+// task returns the task of a call of balance.Run on a, which lasts until the test ends.
+func (c *outageCell) task() *balance.Task {
+	tasks := make(chan *balance.Task, 1)
+	c.background(func(ctx context.Context) {
+		balance.Run(ctx, c.a, outageGroup, func(ctx context.Context, task *balance.Task) error {
+			offer(tasks, task)
+			<-ctx.Done()
+			return nil
+		})
+	})
+	return natstest.Await(c.t, "the task", tasks)
+}
+
 // withGroup gives b the partition.
 func (c *outageCell) withGroup() *outageCell {
 	c.group(c.b)

@@ -235,6 +235,9 @@ var outageRows = []struct {
 	}},
 
 	{"balance.Join", readCall, func(c *outageCell) error { return errorOf(balance.Join(c.begin(), c.a, outageGroup)) }},
+	{"balance.Run", readCall, func(c *outageCell) error { return runTasks(c.begin(), c.a, noWork) }},
+	{"balance.Task.Get", readCall, func(c *outageCell) error { return errorOf(c.task().Get(c.begin(), "k")) }},
+	{"balance.Task.Put", writeCall, func(c *outageCell) error { return c.task().Put(c.begin(), "k", nil) }},
 	{"balance.Observe", readCall, func(c *outageCell) error {
 		return errorOf(balance.Observe(c.begin(), c.a, balance.Config{Group: "work"}))
 	}},
