@@ -57,7 +57,7 @@ func (c *Consumer) followIdle(ctx context.Context, r *streamReader, created time
 		if !r.stopped && r.pos < target.Last && target.Last <= passed {
 			c.tail.Observe(target.Last, target.LastAt)
 			c.sched.advanceReader(r, target.Last)
-			c.startReaders()
+			c.wakeUp()
 		}
 	}
 }

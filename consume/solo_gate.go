@@ -22,7 +22,7 @@ type soloGate struct {
 // A soloHost is what a soloGate needs from the Consumer. The gate holds memberEnv.mu during each call, except for saveInflight.
 type soloHost interface {
 	runningKeys() []*keyQueue
-	startWorker()
+	wakeUp()
 	saveInflight(p *partition, report bool)
 }
 
@@ -115,7 +115,7 @@ func (g *soloGate) resumeOthers(q *keyQueue, keepBlame, keepSolo bool) {
 	if !keepSolo {
 		g.solo = nil
 	}
-	g.host.startWorker()
+	g.host.wakeUp()
 }
 
 // pausesOthers reports whether a suspect runs alone, so that no other handler may start. The caller holds g.mu.
