@@ -12,9 +12,6 @@ import (
 )
 
 const (
-	// aliasTTL is how long a caller prefers an alias. By then a server with default settings has
-	// closed the vanished connection.
-	aliasTTL = 10 * time.Minute
 	// aliasPingInterval is the time from the result of a ping to the next one, while there are calls.
 	aliasPingInterval = time.Second
 	aliasPingTimeout  = time.Second
@@ -32,6 +29,7 @@ const (
 	pingBounced
 	pingTimedOut
 	pingDenied
+	pingRejected // the replica knows that the alias is not needed
 )
 
 // An aliasProbe finds out whether a replica subscribes to one alias. The requests themselves cannot
@@ -51,7 +49,7 @@ type aliasProbe struct {
 // aliasOf returns the alias of a service if a replica has recently answered there, or else nil.
 func (n *Node) aliasOf(ctx context.Context, service string) *publish.Dest {
 	period, _ := n.currentAliases()
-	if period.version == "" || time.Since(period.began) > aliasTTL {
+	if period.version == "" || !n.aliasesNeeded() {
 		return nil
 	}
 
@@ -97,7 +95,8 @@ func (p *aliasProbe) recentResult() (answered bool, pending <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	age := time.Since(p.resultAt)
-	due := p.result == pingNotSent || age >= aliasPingInterval && p.result != pingDenied
+	final := p.result == pingDenied || p.result == pingRejected
+	due := p.result == pingNotSent || age >= aliasPingInterval && !final
 	if due && p.pinging == nil && p.node.transport.scope.Go(p.refresh) {
 		p.pinging = make(chan struct{})
 	}
@@ -147,6 +146,8 @@ func (p *aliasProbe) ping(ctx context.Context) pingResult {
 	switch {
 	case reply.Kind == wire.KindAck:
 		return pingAnswered
+	case reply.Kind == wire.KindFull:
+		return pingRejected
 	case reply.Err == call.ErrBounced:
 		return pingBounced
 	case p.node.conn.RequestDenied(p.dest.Subject) != nil:

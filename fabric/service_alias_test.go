@@ -14,6 +14,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 const stockService = "stock.eu"
@@ -54,6 +55,15 @@ func wantReplicas(t *testing.T, when string, from *fabric.Node, want ...fabric.P
 			t.Fatalf("%s: calls by replica are %v, want no failure and some for each of %v", when, got, want)
 		}
 	}
+}
+
+// vanishReplica lets a replica of another service vanish, and waits until its lease has expired.
+func vanishReplica(t *testing.T, s *natstest.Server) {
+	n, link := joinLink(t, s, "other", func(c *fabric.Config) { c.NATS = append(c.NATS, nats.NoReconnect()) })
+	go n.Serve(t.Context(), "prices", 1, accept)
+	time.Sleep(100 * time.Millisecond)
+	link.Cut()
+	time.Sleep(2 * fabric.DefaultLease)
 }
 
 // countWrites makes a node count how often it sends text to the server.
@@ -149,9 +159,7 @@ func TestAliasNeedsAnAnsweredPing(t *testing.T) {
 			if tapped {
 				natstest.Subscribe(t, nc, "fab.c.production.q.*.*", func(*nats.Msg) {})
 			}
-			_, link := joinLink(t, s, "other")
-			link.Cut()
-			time.Sleep(2 * fabric.DefaultLease)
+			vanishReplica(t, s)
 
 			wantReplicas(t, "after a failure", caller, fabric.External)
 			if got := pings.Load(); got < 1 || got > 2 {
@@ -180,9 +188,7 @@ func TestAliasIsUsedOnlyAfterSilence(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		wantAlias("after a leave and a closed connection", false)
 
-		_, link = joinLink(t, s, "other", func(c *fabric.Config) { c.NATS = append(c.NATS, nats.NoReconnect()) })
-		link.Cut()
-		time.Sleep(2 * fabric.DefaultLease)
+		vanishReplica(t, s)
 		wantAlias("after an expired lease", true)
 		time.Sleep(10 * time.Minute)
 		wantAlias("ten minutes later", false)
@@ -195,9 +201,7 @@ func TestAnycastFallsBackFromAlias(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		served := natstest.Go(func() error { return replica.Serve(ctx, stockService, 1, accept) })
-		_, link := joinLink(t, s, "other")
-		link.Cut()
-		time.Sleep(2 * fabric.DefaultLease)
+		vanishReplica(t, s)
 		natstest.Must(caller.Anycast(t.Context(), stockService, nil))(t)
 
 		stop()
@@ -209,5 +213,67 @@ func TestAnycastFallsBackFromAlias(t *testing.T) {
 		natstest.Subscribe(t, nc, "fab.c.production.q.stock=eu.*", func(m *nats.Msg) { m.Respond(nil) })
 		natstest.Flush(t, nc)
 		wantReplicas(t, "while the last ping still counts", caller, fabric.External)
+	})
+}
+
+// crashBystander lets a member that serves nothing vanish, and waits until its lease has expired.
+func crashBystander(t *testing.T, s *natstest.Server) {
+	_, link := joinLink(t, s, "bystander", func(c *fabric.Config) { c.NATS = append(c.NATS, nats.NoReconnect()) })
+	link.Cut()
+	time.Sleep(2 * fabric.DefaultLease)
+}
+
+// servePlain adds a replica that is a plain NATS client, in the queue group of the others.
+func servePlain(t *testing.T, s *natstest.Server) {
+	nc := s.Connect()
+	queue := wire.NewSubjects("c", "production", "plain").QueueGroup()
+	natstest.Must(nc.QueueSubscribe("fab.c.production.q.stock=eu.*", queue, func(m *nats.Msg) { m.Respond(nil) }))(t)
+	natstest.Flush(t, nc)
+}
+
+func TestPlainReplicaKeepsItsShareAfterUnrelatedCrash(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		caller := join(t, s, "caller")
+		serveStock(t, join(t, s, "a"))
+		servePlain(t, s)
+
+		crashBystander(t, s)
+
+		wantReplicas(t, "from a running caller", caller, "a", fabric.External)
+		wantReplicas(t, "from a new caller", join(t, s, "guest", passive), "a", fabric.External)
+	})
+}
+
+func TestNewProcessesDoNotProlongAnAlias(t *testing.T) {
+	natstest.Gate(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := join(t, s, "a")
+		serveStock(t, a)
+		servePlain(t, s)
+		vanishReplica(t, s)
+		time.Sleep(10 * time.Minute)
+		wantReplicas(t, "from a new caller", join(t, s, "guest", passive), "a", fabric.External)
+
+		leave(t, a)
+		serveStock(t, join(t, s, "b"))
+		wantReplicas(t, "with a new replica", join(t, s, "guest2", passive), "b", fabric.External)
+	})
+}
+
+// The version of an alias comes from the last failure only, but an earlier one may still matter.
+func TestUnrelatedCrashKeepsANeededAlias(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		caller, a := join(t, s, "caller"), join(t, s, "a")
+		b, link := joinLink(t, s, "b")
+		serveStock(t, a, b)
+		link.Cut()
+		await(t, caller, "a", "caller")
+
+		crashBystander(t, s)
+		wantReplicas(t, "from a running caller", caller, "a")
+
+		leave(t, a)
+		serveStock(t, join(t, s, "c"))
+		wantReplicas(t, "between new processes", join(t, s, "guest", passive), "c")
 	})
 }

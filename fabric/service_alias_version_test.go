@@ -30,6 +30,28 @@ func TestAliasVersion(t *testing.T) {
 	}
 }
 
+func TestReplicaMayHaveVanished(t *testing.T) {
+	const noServices = `{"no_services":true}`
+	expired := roster.Departure{PID: "x", Inc: 3, Failed: true}
+	for name, row := range map[string]struct {
+		more   string // of the member that departs
+		gone   roster.Departure
+		epochs uint64
+		want   bool
+	}{
+		"replica, or member of release 0.6.0": {"", expired, 1, true},
+		"member without services":             {noServices, expired, 1, false},
+		"the same, after a skipped view":      {noServices, expired, 2, true},
+		"replica that leaves":                 {"", roster.Departure{PID: "x", Inc: 3}, 2, false},
+	} {
+		before := &roster.View{Epoch: 5, Members: []*roster.Member{{PID: "x", Inc: 3, More: []byte(row.more)}}}
+		after := &roster.View{Epoch: 5 + row.epochs, Gone: []roster.Departure{row.gone}}
+		if got := replicaMayHaveVanished(before, after); got != row.want {
+			t.Errorf("%s: got %v, want %v", name, got, row.want)
+		}
+	}
+}
+
 func TestGoldenMessagingOfLevel6(t *testing.T) {
 	g := natstest.OpenGolden(t, "level6/messaging.txt")
 	s := wire.NewSubjects("c1", "test", "a")

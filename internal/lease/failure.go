@@ -46,6 +46,7 @@ func truncateText(text string, limit int) string {
 type moreFields struct {
 	Failure        *Failure `json:"failure,omitempty"`
 	AbandonedConns uint64   `json:"abandoned_conns,omitempty"` // see Session.ReportAbandonedConn
+	NoServices     bool     `json:"no_services,omitempty"`     // see Session.ReportServing
 }
 
 // FailureIn returns the failure in the field More of a session or of a member in a view, or nil.
