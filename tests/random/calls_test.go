@@ -1,0 +1,134 @@
+package random
+
+import (
+	"context"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// promptly is how soon a call returns after its context has ended, and its callbacks have returned.
+// It leaves room for injected delays and for a few round trips.
+const promptly = 500 * time.Millisecond
+
+// overrun returns how much longer a call may take. Each exception is in the call's documentation.
+func (r *run) overrun(function string) time.Duration {
+	switch function {
+	case "Node.Leave", "fabric.Join":
+		return r.lease/2 + r.mailboxOverrun()
+	case "Node.Drain":
+		return 2*r.lease + r.mailboxOverrun()
+	}
+
+	if len(r.faults) == 0 {
+		return 0 // the other calls take longer only while they wait for NATS
+	}
+	switch function {
+	case "Node.Serve", "Node.HandleTopic":
+		return 2 * time.Second
+	case "Consumer.Handle", "Consumer.Leave":
+		return 11 * time.Second
+	case "Locker.Do":
+		return r.lease
+	case "Election.Lead", "Term.Resign", "Term.Transfer":
+		return max(r.lease, 3*time.Second)
+	case "Election.Once", "Election.Each", "Election.RunNow", "Term.Note", "election.Step":
+		return 15*time.Second + max(r.lease, 3*time.Second)
+	}
+	return 0
+}
+
+// mailboxOverrun is how long a closing node tries to return its durable messages in an outage.
+func (r *run) mailboxOverrun() time.Duration {
+	if r.hasMailboxes() && len(r.faults) > 0 {
+		return 5 * time.Second
+	}
+	return 0
+}
+
+// call logs and checks a call of the API, with a context that ends at a random moment. The first
+// word of what names the function.
+func (a *actor) call(what string, f func(context.Context) error) error {
+	return a.callWith(new(callbacks), what, f)
+}
+
+// callWith is call for a function that waits for the callbacks cb.
+func (a *actor) callWith(cb *callbacks, what string, f func(context.Context) error) error {
+	ctx, cancel := a.newContext()
+	defer cancel()
+	return a.callUntil(ctx, cb, what, f)
+}
+
+// callOneOf makes one of the calls, which are given by name.
+func (a *actor) callOneOf(calls map[string]func(context.Context) error) {
+	what := pick(a.dice, slices.Sorted(maps.Keys(calls))...)
+	a.call(what, calls[what])
+}
+
+// callBlocking is for a function that calls back until its context ends, and never after it has
+// returned. A patient actor keeps it running.
+func (a *actor) callBlocking(what string, f func(context.Context, *callbacks) error) error {
+	ctx := a.ctx
+	if !a.patient {
+		var cancel context.CancelFunc
+		ctx, cancel = a.newContext()
+		defer cancel()
+	}
+
+	cb := &callbacks{owner: what}
+	defer cb.end(a)
+	return a.callUntil(ctx, cb, what, func(ctx context.Context) error { return f(ctx, cb) })
+}
+
+func (a *actor) callUntil(ctx context.Context, cb *callbacks, what string, f func(context.Context) error) (err error) {
+	if deadline, ok := ctx.Deadline(); ok {
+		a.logf("calls %s, timeout %v", what, time.Until(deadline))
+	} else {
+		a.logf("calls %s", what)
+	}
+	returned := make(chan struct{})
+	defer close(returned)
+	defer context.AfterFunc(ctx, func() { a.awaitReturn(what, cb, returned) })()
+
+	defer func() {
+		if value := recover(); value == errPanic {
+			err = errPanic
+		} else if value != nil {
+			panic(value)
+		}
+		a.logf("%s returns %v", what, err)
+	}()
+	return f(ctx)
+}
+
+// awaitReturn fails if a call whose context has ended does not return in time.
+func (a *actor) awaitReturn(what string, cb *callbacks, returned <-chan struct{}) {
+	a.logf("%s: its context has ended", what)
+	function, _, _ := strings.Cut(what, " ")
+	limit := promptly + a.run.overrun(function)
+
+	for wait := limit; wait > 0; wait = limit - cb.idleTime() {
+		select {
+		case <-returned:
+			return
+		case <-time.After(wait):
+		}
+	}
+	failf("late return: %s of %s has outlasted its context by %v", what, a.label, limit)
+}
+
+// errorOf drops the first result of a call.
+func errorOf[T any](_ T, err error) error { return err }
+
+// readSome reads an iterator slowly, and may break out of the loop.
+func readSome[T any](a *actor, values iter.Seq2[T, error]) error {
+	for _, err := range values {
+		if err != nil || a.chance(10) {
+			return err
+		}
+		time.Sleep(a.between(time.Microsecond, 10*time.Millisecond))
+	}
+	return nil
+}

@@ -1,0 +1,6 @@
+//go:build !delays
+
+package delay
+
+// Injected reports whether withdelays has built this program.
+const Injected = false

@@ -1,0 +1,180 @@
+package random
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/natsfabric/natsfabric/election"
+)
+
+func elections() *feature {
+	return &feature{
+		name: "elections",
+		operations: []operation{
+			{name: "lead", do: func(a *actor) { lead(a, a.pickName("election")) }},
+			{name: "campaign", do: campaign},
+			{name: "ask leader", do: askLeader, nestable: true},
+			{name: "observe election", do: observeElection, nestable: true},
+			{name: "delete election", do: func(a *actor) { deleteElection(a, a.pickName("election")) }},
+		},
+		serve:     func(a *actor) { a.forEachName("election", lead) },
+		converged: everyElectionHasALeader,
+	}
+}
+
+// forEachName calls f concurrently for all names of a kind.
+func (a *actor) forEachName(kind string, f func(a *actor, name string)) {
+	var functions []func(*actor)
+	for _, name := range a.run.allNames(kind) {
+		functions = append(functions, func(a *actor) { f(a, name) })
+	}
+	a.concurrently(functions...)
+}
+
+func (a *actor) newElection(cfg election.Config) *election.Election {
+	e, err := election.New(a.node, cfg)
+	if err != nil {
+		failf("election.New(%+v): %v", cfg, err)
+	}
+	return e
+}
+
+func (a *actor) candidateConfig(name string) election.Config {
+	if a.patient {
+		return election.Config{Name: name}
+	}
+	return election.Config{
+		Name: name, Priority: a.below(3), Preempt: a.chance(50), HoldOnSuspend: a.chance(15),
+		Grace: pick(a.dice, 0, 0, a.run.lease/10),
+	}
+}
+
+func (a *actor) holdTerm(ctx context.Context, cfg election.Config, term *election.Term) (release func()) {
+	valid := whileHeld(ctx)
+	if cfg.HoldOnSuspend {
+		valid = term.Valid // its context outlasts the lease
+	}
+	return a.hold(cfg.Name, term.Token(), valid)
+}
+
+func lead(a *actor, name string) {
+	cfg := a.candidateConfig(name)
+	what := fmt.Sprintf("Election.Lead %s (priority %d, preempt %t)", name, cfg.Priority, cfg.Preempt)
+	a.callBlocking(what, func(ctx context.Context, cb *callbacks) error {
+		return a.newElection(cfg).Lead(ctx, func(ctx context.Context, term *election.Term) error {
+			defer cb.enterWork(a, "the function")()
+			defer a.holdTerm(ctx, cfg, term)()
+			if a.patient {
+				<-ctx.Done()
+				return nil
+			}
+
+			a.mayPanic()
+			if a.chance(30) {
+				useTerm(a.fork(ctx), term)
+			}
+			return a.behave(ctx)
+		})
+	})
+}
+
+func campaign(a *actor) {
+	cfg := a.candidateConfig(a.pickName("election"))
+	e := a.newElection(cfg)
+	what, acquire := "Election.Campaign ", e.Campaign
+	if a.chance(30) {
+		what, acquire = "Election.Try ", e.Try
+	}
+	var term *election.Term
+	err := a.call(what+cfg.Name, func(ctx context.Context) (err error) {
+		term, err = acquire(ctx)
+		return err
+	})
+	if err != nil {
+		return
+	}
+
+	defer a.holdTerm(term.Context(), cfg, term)()
+	a.concurrently(
+		func(a *actor) { a.repeat(func() { useTerm(a, term) }) },
+		func(a *actor) {
+			a.pause()
+			a.call("Term.Resign", term.Resign)
+		},
+	)
+	if term.Valid() {
+		failf("holder after the end: the term of %s is valid after Resign", a.label)
+	}
+}
+
+func useTerm(a *actor, term *election.Term) {
+	a.callOneOf(map[string]func(context.Context) error{
+		"Term.Put":     func(ctx context.Context) error { return term.Put(ctx, "key", a.newData()) },
+		"Term.Get":     func(ctx context.Context) error { return errorOf(term.Get(ctx, "key")) },
+		"Term.Confirm": term.Confirm,
+		"Term.Resign":  term.Resign,
+		"Term.Transfer": func(ctx context.Context) error {
+			return errorOf(term.Transfer(ctx, pick(a.dice, "", pick(a.dice, pids...))))
+		},
+		"Term.Fail": func(context.Context) error {
+			term.Fail(errCallback)
+			return nil
+		},
+	})
+}
+
+func askLeader(a *actor) {
+	e := a.newElection(election.Config{Name: a.pickName("election")})
+	to := pick(a.dice, "", pick(a.dice, pids...))
+	a.callOneOf(map[string]func(context.Context) error{
+		"Election.AskResign":   func(ctx context.Context) error { return errorOf(e.AskResign(ctx)) },
+		"Election.AskTransfer": func(ctx context.Context) error { return errorOf(e.AskTransfer(ctx, to)) },
+	})
+}
+
+func observeElection(a *actor) {
+	e := a.newElection(election.Config{Name: a.pickName("election")})
+	e.State()
+	a.callOneOf(map[string]func(context.Context) error{
+		"Election.Leader":  func(ctx context.Context) error { return errorOf(e.Leader(ctx)) },
+		"Election.Leaders": func(ctx context.Context) error { return readSome(a, e.Leaders(ctx)) },
+		"Election.Waiting": func(ctx context.Context) error { return errorOf(e.Waiting(ctx)) },
+		"election.List":    func(ctx context.Context) error { return errorOf(election.List(ctx, a.node)) },
+	})
+}
+
+func deleteElection(a *actor, name string) {
+	a.call("Election.Delete "+name, a.newElection(election.Config{Name: name}).Delete)
+}
+
+// everyElectionHasALeader also asks for the queue, which must have the other nodes, and no
+// candidate that has withdrawn.
+func everyElectionHasALeader(actors []*actor) error {
+	r := actors[0].run
+	for _, name := range r.allNames("election") {
+		holder := r.holders.holderOf(name)
+		if holder == nil {
+			return fmt.Errorf("nobody leads %s", name)
+		}
+
+		for _, a := range actors {
+			err := a.call("Election.Leader "+name, func(ctx context.Context) error {
+				ctx, cancel := context.WithTimeout(ctx, time.Second)
+				defer cancel()
+				e := a.newElection(election.Config{Name: name})
+				if leader, err := e.Leader(ctx); err != nil || leader.PID != holder.node.PID() {
+					return fmt.Errorf("%s sees the leader %q of %s, want %s: %v", a.name, leader.PID, name, holder.name, err)
+				}
+				if waiting, err := e.Waiting(ctx); err != nil || len(waiting) != len(pids)-1 {
+					return fmt.Errorf("%s sees the candidates %v of %s, want all but %s: %v", a.name, waiting, name, holder.name, err)
+				}
+				return nil
+			})
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,266 @@
+package random
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/natsfabric/natsfabric/fabric"
+)
+
+const (
+	serviceName = "service"
+	topicName   = "topic"
+)
+
+func messaging() *feature {
+	return &feature{
+		name: "messaging",
+		operations: []operation{
+			{name: "handle", do: handleMessages},
+			{name: "request", do: request, nestable: true},
+			{name: "send", do: send, nestable: true},
+			{name: "gather", do: gather, nestable: true},
+			{name: "receive", do: receive},
+			{name: "topic", do: useTopic},
+			{name: "byte stream", do: writeStream, nestable: true},
+			{name: "accept stream", do: acceptStream},
+			{name: "members", do: watchMembers},
+		},
+		serve: func(a *actor) {
+			a.concurrently(handleInbox, handleService, func(a *actor) {
+				for a.ctx.Err() == nil && readStream(a, a.ctx) == nil {
+				}
+			})
+		},
+		converged: membersReachEachOther,
+	}
+}
+
+// newData returns the data of a message, which no other message has.
+func (a *actor) newData() []byte {
+	return fmt.Appendf(nil, "%s-%d-%d", a.label, a.below(1<<30), a.below(1<<30))
+}
+
+// echo returns a handler that replies with the request.
+func (a *actor) echo(cb *callbacks) func(context.Context, *fabric.Message) ([]byte, error) {
+	return func(ctx context.Context, m *fabric.Message) ([]byte, error) {
+		defer cb.enter(a, "the handler")()
+		a.checkFirstArrival(m)
+		return m.Data, a.behave(ctx)
+	}
+}
+
+func (a *actor) checkFirstArrival(m *fabric.Message) {
+	if m.Mode == fabric.Durable || m.Topic != "" {
+		return // it is redelivered after a failure, or each handler gets a copy
+	}
+	if _, again := a.received.LoadOrStore(string(m.Data), true); again {
+		failf("duplicate: %s gets the message %s again", a.label, m.Data)
+	}
+}
+
+func (a *actor) checkReply(request []byte, reply *fabric.Message, err error) error {
+	if err == nil && !bytes.Equal(reply.Data, request) {
+		failf("wrong reply: %s gets %q for the request %q", a.label, reply.Data, request)
+	}
+	return err
+}
+
+// handleMessages also sends, so that its handlers have work in every mix.
+func handleMessages(a *actor) {
+	a.concurrently(
+		pick(a.dice, handleInbox, handleByKey, handleService),
+		func(a *actor) { a.repeat(func() { pick(a.dice, request, send)(a) }) },
+	)
+}
+
+func handleInbox(a *actor) {
+	a.callBlocking("Node.Handle", func(ctx context.Context, cb *callbacks) error {
+		return a.node.Handle(ctx, 1+a.below(3), a.echo(cb))
+	})
+}
+
+func handleByKey(a *actor) {
+	sender := func(m *fabric.Message) string { return string(m.From) }
+	a.callBlocking("Node.HandleByKey", func(ctx context.Context, cb *callbacks) error {
+		return a.node.HandleByKey(ctx, 1+a.below(3), sender, a.echo(cb))
+	})
+}
+
+func handleService(a *actor) {
+	a.callBlocking("Node.Serve", func(ctx context.Context, cb *callbacks) error {
+		return a.node.Serve(ctx, serviceName, 1+a.below(3), a.echo(cb))
+	})
+}
+
+func request(a *actor) {
+	if a.chance(50) {
+		a.requestFrom(pick(a.dice, pids...))
+	} else {
+		a.anycast()
+	}
+}
+
+func (a *actor) requestFrom(to fabric.PID) error {
+	data := a.newData()
+	return a.call(fmt.Sprint("Node.Request to ", to), func(ctx context.Context) error {
+		reply, err := a.node.Request(ctx, to, data)
+		return a.checkReply(data, reply, err)
+	})
+}
+
+func (a *actor) anycast() error {
+	data := a.newData()
+	return a.call("Node.Anycast", func(ctx context.Context) error {
+		reply, err := a.node.Anycast(ctx, serviceName, data)
+		return a.checkReply(data, reply, err)
+	})
+}
+
+func send(a *actor) {
+	to := pick(a.dice, fabric.Everyone, pick(a.dice, pids...), pick(a.dice, pids...))
+	mode := pick(a.dice, fabric.Fast, fabric.Acked, fabric.Reliable, fabric.Durable)
+	for range 1 + a.below(3) {
+		a.sendTo(to, mode)
+	}
+	if a.chance(30) {
+		a.call("Node.Flush", a.node.Flush)
+	}
+}
+
+func (a *actor) sendTo(to fabric.PID, mode fabric.Mode) error {
+	m := &fabric.Message{To: to, Mode: mode, Data: a.newData()}
+	if mode == fabric.Acked {
+		m.Ack = pick(a.dice, fabric.Accepted, fabric.Handled)
+	}
+	return a.call(fmt.Sprintf("Node.SendMsg %v to %s: %s", mode, to, m.Data), func(ctx context.Context) error {
+		return a.node.SendMsg(ctx, m)
+	})
+}
+
+func gather(a *actor) {
+	query := pick(a.dice, fabric.Query{}, fabric.Query{Count: 1}, fabric.Query{Topic: topicName, Silence: a.run.tempo})
+	a.call("Node.Gather", func(ctx context.Context) error {
+		return readSome(a, a.node.Gather(ctx, query, a.newData()))
+	})
+}
+
+func receive(a *actor) {
+	var m *fabric.Message
+	err := a.call("Node.Receive", func(ctx context.Context) (err error) {
+		m, err = a.node.Receive(ctx)
+		return err
+	})
+	if err != nil {
+		return
+	}
+
+	a.checkFirstArrival(m)
+	a.pause()
+	if m.IsRequest() {
+		a.call("Message.Reply", func(ctx context.Context) error { return m.Reply(ctx, m.Data) })
+	}
+	a.call("Message.Done", func(ctx context.Context) error { return m.Done(ctx, pick(a.dice, nil, errCallback)) })
+}
+
+func useTopic(a *actor) {
+	joinTopic := func(a *actor) {
+		var topic *fabric.Topic
+		err := a.call("Node.JoinTopic", func(ctx context.Context) (err error) {
+			topic, err = a.node.JoinTopic(ctx, topicName)
+			return err
+		})
+		if err == nil {
+			a.pause()
+			topic.Leave()
+		}
+	}
+	handleTopic := func(a *actor) {
+		a.callBlocking("Node.HandleTopic", func(ctx context.Context, cb *callbacks) error {
+			return a.node.HandleTopic(ctx, topicName, 1+a.below(3), a.echo(cb))
+		})
+	}
+
+	a.concurrently(pick(a.dice, joinTopic, handleTopic), func(a *actor) {
+		a.repeat(func() {
+			a.call("Node.Publish", func(ctx context.Context) error { return a.node.Publish(ctx, topicName, a.newData()) })
+		})
+	})
+}
+
+func writeStream(a *actor) {
+	to := pick(a.dice, pids...)
+	data := make([]byte, pick(a.dice, 0, 100, 40_000))
+	a.call(fmt.Sprint("Node.OpenStream to ", to), func(ctx context.Context) error {
+		out, err := a.node.OpenStream(ctx, to, "stream", int64(len(data)))
+		if err != nil {
+			return err
+		}
+		if a.chance(30) {
+			err = out.AwaitAccept(ctx)
+		}
+		if err == nil {
+			_, err = out.Write(data)
+		}
+		return errors.Join(err, pick(a.dice, out.Close, out.Close, out.Abort)())
+	})
+}
+
+func acceptStream(a *actor) {
+	a.call("Node.AcceptStream", func(ctx context.Context) error { return readStream(a, ctx) })
+}
+
+// readStream returns only the error of AcceptStream, because a writer may abort.
+func readStream(a *actor, ctx context.Context) error {
+	in, err := a.node.AcceptStream(ctx)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	defer context.AfterFunc(ctx, func() { in.Close() })() // Read takes no context
+
+	if size, err := io.Copy(io.Discard, in); err == nil && size != in.Size {
+		failf("incomplete byte stream: %s has read %d of %d bytes without an error", a.label, size, in.Size)
+	}
+	return nil
+}
+
+func watchMembers(a *actor) {
+	a.node.Stats()
+	a.callOneOf(map[string]func(context.Context) error{
+		"Node.Changes":       func(ctx context.Context) error { return readSome(a, a.node.Changes(ctx)) },
+		"Node.Events":        func(ctx context.Context) error { return readSome(a, a.node.Events(ctx)) },
+		"Node.DeadLetters":   func(ctx context.Context) error { return readSome(a, a.node.DeadLetters(ctx)) },
+		"Node.Mail":          func(ctx context.Context) error { return errorOf(a.node.Mail(ctx)) },
+		"Node.AwaitMembers":  func(ctx context.Context) error { return errorOf(a.node.AwaitMembers(ctx, len(pids))) },
+		"Node.SetMetaKey":    func(ctx context.Context) error { return a.node.SetMetaKey(ctx, "key", string(a.newData())) },
+		"Node.DeleteMetaKey": func(ctx context.Context) error { return a.node.DeleteMetaKey(ctx, "key") },
+	})
+}
+
+func membersReachEachOther(actors []*actor) error {
+	for _, a := range actors {
+		view := a.node.View()
+		for _, peer := range actors {
+			isPeer := func(m fabric.Member) bool {
+				return m.PID == peer.node.PID() && m.Incarnation == peer.node.Incarnation()
+			}
+			if !slices.ContainsFunc(view.Members, isPeer) {
+				return fmt.Errorf("the view of %s lacks %s", a.name, peer.name)
+			}
+		}
+	}
+
+	for i, a := range actors {
+		next := pids[(i+1)%len(pids)]
+		err := errors.Join(a.requestFrom(next), a.anycast(), a.sendTo(next, fabric.Reliable), a.sendTo(next, fabric.Durable))
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

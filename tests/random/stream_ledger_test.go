@@ -1,0 +1,163 @@
+package random
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/consume"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+const (
+	inputStream      = "IN"
+	outputStream     = "OUT"
+	streamPartitions = 4
+	streamKeys       = 8
+)
+
+// A streamLedger publishes the messages of the consumer group, and checks what becomes of them.
+type streamLedger struct {
+	js        jetstream.JetStream
+	mayReplay atomic.Bool // so outputs may be stored twice
+	hasLast   bool        // each key has got a message after the faults
+
+	mu      sync.Mutex
+	keys    map[uint64]string // of the messages whose publication was acknowledged, by sequence
+	handled map[uint64]bool
+	skipped map[uint64]bool // or asked to be skipped
+}
+
+func (l *streamLedger) create(r *run) {
+	l.keys = map[uint64]string{}
+	l.handled = map[uint64]bool{}
+	l.skipped = map[uint64]bool{}
+	l.js = natstest.JetStream(r.t, r.server.Connect(nats.ReconnectWait(100*time.Millisecond), nats.MaxReconnects(-1)))
+
+	natstest.CreateStream(r.t, l.js, jetstream.StreamConfig{Name: inputStream, Subjects: []string{"in.>"}})
+	if r.consumerOutput {
+		natstest.CreateStream(r.t, l.js, jetstream.StreamConfig{
+			Name: outputStream, Subjects: []string{"out.>", "progress.>"}, AllowAtomicPublish: true, AllowRollup: true,
+		})
+	}
+}
+
+// close closes the ledger's connection, if it has one.
+func (l *streamLedger) close() {
+	if l.js != nil {
+		l.js.Conn().Close()
+	}
+}
+
+func (l *streamLedger) publish(a *actor) { l.publishKey(a, a.below(streamKeys)) }
+
+func (l *streamLedger) publishKey(a *actor, key int) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(a.ctx), time.Second)
+	defer cancel()
+	ack, err := l.js.Publish(ctx, fmt.Sprintf("in.%d.%d", key%streamPartitions, key), nil)
+	if err != nil {
+		return err
+	}
+
+	a.logf("has published message %d with key %d", ack.Sequence, key)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.keys[ack.Sequence] = strconv.Itoa(key)
+	return nil
+}
+
+// publishLast gives each key a message after the faults, once.
+func (l *streamLedger) publishLast(a *actor) error {
+	for key := 0; key < streamKeys && !l.hasLast; key++ {
+		if err := l.publishKey(a, key); err != nil {
+			return err
+		}
+	}
+	l.hasLast = true
+	return nil
+}
+
+// recentSequence returns the sequence of one of the last messages, or of the next one.
+func (l *streamLedger) recentSequence(a *actor) uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return uint64(max(len(l.keys)+1-a.below(10), 1))
+}
+
+func (l *streamLedger) markHandled(seq uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.handled[seq] = true
+}
+
+func (l *streamLedger) markSkipped(seq uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.skipped[seq] = true
+}
+
+// checkOrder fails if m reaches a handler before an earlier message of its key is done.
+func (l *streamLedger) checkOrder(a *actor, m *consume.Message) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for seq, key := range l.keys {
+		if key == m.Key && seq < m.Sequence && !l.handled[seq] && !l.skipped[seq] {
+			failf("wrong order: %s gets message %d of key %s before message %d is done", a.label, m.Sequence, key, seq)
+		}
+	}
+}
+
+func (l *streamLedger) checkHandled() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for seq, key := range l.keys {
+		if !l.handled[seq] && !l.skipped[seq] {
+			return fmt.Errorf("message %d of key %s is not handled", seq, key)
+		}
+	}
+	return nil
+}
+
+// checkOutputs checks that each message has one output, unless it was skipped.
+func (l *streamLedger) checkOutputs(ctx context.Context, r *run) error {
+	if !r.consumerOutput {
+		return nil
+	}
+	stream, err := l.js.Stream(ctx, outputStream)
+	if err != nil {
+		return err
+	}
+
+	outputs := map[string]int{}
+	for next := uint64(1); ; {
+		m, err := stream.GetMsg(ctx, next, jetstream.WithGetMsgSubject("out.>"))
+		if errors.Is(err, jetstream.ErrMsgNotFound) {
+			break
+		}
+		if err != nil {
+			return err
+		}
+		outputs[string(m.Data)]++
+		next = m.Sequence + 1
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for seq := range l.keys {
+		count := outputs[fmt.Sprint(seq)]
+		if count > 1 && !l.mayReplay.Load() {
+			failf("duplicate: message %d has %d outputs", seq, count)
+		}
+		if count == 0 && !l.skipped[seq] {
+			return fmt.Errorf("message %d has no output", seq)
+		}
+	}
+	return nil
+}
