@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/embedded"
+	"github.com/natsfabric/natsfabric/internal/conn"
 	"github.com/natsfabric/natsfabric/internal/replicas"
 )
 
@@ -21,20 +23,30 @@ type metaGroup struct {
 	Size int `json:"cluster_size"`
 }
 
-// checkVoters reports the servers that are down but still count toward the cluster's majority. Only
-// the system account can see those that hold no replica of this fabric.
-func (d *doctor) checkVoters(ctx context.Context) {
+// checkAsSystemUser runs the checks that need the system account, if --credentials is given.
+func (d *doctor) checkAsSystemUser(ctx context.Context) {
 	if d.credentials == "" {
 		return
 	}
 
 	nc, err := d.connectAsSystemUser()
 	if err != nil {
-		d.Found.add("voters", Unknown, "give --credentials the file that these servers use", "as the system user: %v", err)
+		fix := "give --credentials the file that these servers use"
+		if conn.IsConnLimit(err) {
+			fix = d.App.Hint(err)
+		}
+		d.Found.add("voters", Unknown, fix, "as the system user: %v", err)
 		return
 	}
 	defer nc.Close()
 
+	d.checkRoutes(ctx, nc)
+	d.checkVoters(ctx, nc)
+}
+
+// checkVoters reports the servers that are down but still count toward the cluster's majority. Only
+// the system account can see those that hold no replica of this fabric.
+func (d *doctor) checkVoters(ctx context.Context, nc *nats.Conn) {
 	ctx, cancel := context.WithTimeout(ctx, d.App.Opts.Timeout)
 	defer cancel()
 	group, err := readMetaGroup(ctx, nc, d.ep.Domain)
@@ -78,7 +90,7 @@ func (d *doctor) reportVoters(c replicas.Contact) {
 	count := fmt.Sprintf("%d of %d voters are in contact, and %d are needed", len(c.Present), c.Want, c.Want/2+1)
 	for _, absent := range c.Absent {
 		remove := d.App.Command("server remove %s --credentials %s", absent.Server, d.credentials)
-		d.Found.add("voters", Warning, "start that server; if it is gone permanently: "+remove,
+		d.Found.add("voters", Warning, cmp.Or(d.linkFix(absent.Server), "start that server; if it is gone permanently: "+remove),
 			"%s is unreachable, but still counts as a voter: %s", absent.Server, count)
 	}
 	if c.Unassigned > 0 {
