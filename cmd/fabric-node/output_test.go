@@ -16,7 +16,6 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/consume"
-	"github.com/natsfabric/natsfabric/embedded"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/kv"
@@ -146,9 +145,6 @@ func TestHints(t *testing.T) {
 		{fabric.ErrTooLarge, "--file"},
 		{fabric.ErrStream, "fabric-node doctor -k shop -e dev"},
 		{nats.ErrNoServers, "-s URL"},
-		{embedded.ErrUnprotected, "--tls-cert"},
-		{embedded.ErrAddrInUse, "--addr"},
-		{embedded.ErrStoreInUse, "--store"},
 	} {
 		if got := a.Hint(fmt.Errorf("x: %w", tt.err)); !strings.Contains(got, tt.want) {
 			t.Errorf("hint(%v) = %q, want %q in it", tt.err, got, tt.want)

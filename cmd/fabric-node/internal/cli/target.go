@@ -20,7 +20,7 @@ func (a *App) Target() advice.Target {
 	if t.Context == "" {
 		server = cmp.Or(server, os.Getenv("NATS_URL"), fabric.DefaultURL)
 	}
-	t.Server = withoutCredentials(server)
+	t.Server = WithoutCredentials(server)
 	return t
 }
 
@@ -65,8 +65,8 @@ func (a *App) namedServer() string {
 	return a.Opts.Server
 }
 
-// withoutCredentials removes users, passwords and tokens from a list of server URLs.
-func withoutCredentials(servers string) string {
+// WithoutCredentials removes users, passwords and tokens from a list of server URLs.
+func WithoutCredentials(servers string) string {
 	return strings.ReplaceAll(address.Hide(servers), address.Hidden+"@", "")
 }
 
@@ -75,7 +75,7 @@ func withoutCredentials(servers string) string {
 // in its URL.
 func restoreCredentials(servers string, lookup func(string) (string, bool)) string {
 	for _, name := range []string{"FABRIC_SERVER", "NATS_URL"} {
-		if v, _ := lookup(name); v != "" && withoutCredentials(v) == servers {
+		if v, _ := lookup(name); v != "" && WithoutCredentials(v) == servers {
 			return v
 		}
 	}

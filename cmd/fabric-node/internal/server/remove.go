@@ -2,9 +2,13 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"strings"
 
+	natsserver "github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 	"github.com/spf13/cobra"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
@@ -41,6 +45,9 @@ fabric-node server migrate.`,
 
 func remove(ctx context.Context, a *cli.App, name, credentials string, force bool) error {
 	nc, err := connectAsSystemUser(a, credentials)
+	if errors.Is(err, nats.ErrAuthorization) {
+		return withHint(err, "the servers refuse the system user's password in "+credentials+": give --credentials the file that they use")
+	}
 	if err != nil {
 		return err
 	}
@@ -49,7 +56,7 @@ func remove(ctx context.Context, a *cli.App, name, credentials string, force boo
 	if !force {
 		running, err := embedded.PeerRunning(ctx, nc, name)
 		if err != nil {
-			return err
+			return withHint(err, "check that the server in -s or --context is running and has a system account, or name another one")
 		}
 		if running {
 			return &exit.Error{Code: exit.Failed, Err: fmt.Errorf("server %s is running, so it was not removed", name), Hint: "stop it first, or add --force"}
@@ -62,6 +69,9 @@ func remove(ctx context.Context, a *cli.App, name, credentials string, force boo
 	if exit.Code(err) == exit.Timeout {
 		return &exit.Error{Code: exit.Timeout, Err: err,
 			Hint: "retry when a majority of the servers is running; if it is permanently lost, see: fabric-node server migrate --help"}
+	}
+	if refused, ok := errors.AsType[*jetstream.APIError](err); ok && refused.ErrorCode == jetstream.ErrorCode(natsserver.JSClusterServerNotMemberErr) {
+		return withHint(err, "see the names of the servers that are down: "+a.Command("doctor --credentials %s", credentials))
 	}
 	if err != nil {
 		return err
@@ -82,6 +92,9 @@ func connectAsSystemUser(a *cli.App, credentials string) (*nats.Conn, error) {
 	ep, err := a.Endpoint()
 	if err != nil {
 		return nil, err
+	}
+	if strings.Contains(ep.URL, "@") { // nats.go prefers a user in the URL
+		ep.URL = cli.WithoutCredentials(ep.URL)
 	}
 	return ep.With(func(o *nats.Options) error {
 		o.UserInfo = nil // drop the user of the context
