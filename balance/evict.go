@@ -86,6 +86,9 @@ func setEvicted(ctx context.Context, node *fabric.Node, group string, pid fabric
 		return err
 	}
 	host := inside.Host(node)
+	ctx, cancel := host.Outage.UntilNodeEnds(ctx)
+	defer cancel()
+
 	r, err := followViews(ctx, node, group)
 	if err != nil {
 		return fmt.Errorf("balance: evict %s: %w", pid, err)

@@ -22,6 +22,8 @@ import (
 // the node.
 func Observe(ctx context.Context, node *fabric.Node, cfg Config) (_ *Group, err error) {
 	defer inside.Host(node).Outage.Begin(ctx, outage.NoEffect).Explain(&err)
+	ctx, cancel := inside.Host(node).Outage.UntilNodeEnds(ctx)
+	defer cancel()
 
 	logger := cmp.Or(cfg.Logger, inside.Host(node).Logger)
 	cfg, err = Config{Group: cfg.Group, Zone: cfg.Zone, OnChange: cfg.OnChange, Logger: logger, Passive: true}.withDefaults()

@@ -35,16 +35,16 @@ func (e *Election) Leader(ctx context.Context) (_ Leader, err error) {
 // is closed, the iteration ends with an error.
 func (e *Election) Leaders(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
-		ctx, cancel := context.WithCancelCause(ctx)
-		defer cancel(nil)
-		defer context.AfterFunc(e.node.Context(), func() { cancel(context.Cause(e.node.Context())) })()
+		observing, cancel := e.host.Outage.UntilNodeEnds(ctx)
+		defer cancel()
+
 		left := false
-		err := e.host.Session.Observe(ctx, e.key, func(h lease.Holder) bool {
+		err := e.host.Session.Observe(observing, e.key, func(h lease.Holder) bool {
 			left = !yield(leaderOf(h), nil)
 			return !left
 		})
 		if !left {
-			yield(Leader{}, e.publicError(err))
+			yield(Leader{}, e.host.Outage.ExplainClosed(ctx, e.publicError(err)))
 		}
 	}
 }

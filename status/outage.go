@@ -43,7 +43,15 @@ func outageCode(err error) Code {
 // beginCall starts a call that only reads, so that its error can say if NATS is unreachable.
 func (c Config) beginCall(ctx context.Context) outage.Call {
 	if c.Node != nil {
-		return inside.Host(c.Node).Outage.Begin(ctx, outage.NoEffect)
+		return c.monitor().Begin(ctx, outage.NoEffect)
 	}
-	return outage.BeginOn(ctx, cmp.Or(c.Control, c.Conn), outage.NoEffect)
+	return c.monitor().BeginOn(ctx, cmp.Or(c.Control, c.Conn), outage.NoEffect)
+}
+
+// monitor returns the monitor of the node, or nil if there is no node.
+func (c Config) monitor() *outage.Monitor {
+	if c.Node == nil {
+		return nil
+	}
+	return inside.Host(c.Node).Outage
 }

@@ -53,6 +53,7 @@ func Watch(ctx context.Context, cfg Config) iter.Seq2[*Fabric, error] {
 		}
 		w := watch{reader: r, vitals: vitalsPoller{reader: r}}
 		if err := w.run(ctx, yield); err != nil {
+			err = cfg.monitor().ExplainClosed(ctx, err)
 			yield(nil, fmt.Errorf("watch %s/%s: %w", r.cfg.Cluster, r.cfg.Env, err))
 		}
 	}

@@ -7,7 +7,10 @@ import (
 	"log/slog"
 	"testing"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/natsfabric/natsfabric/internal/errdefs"
+	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
 func TestExplain(t *testing.T) {
@@ -27,7 +30,7 @@ func TestExplain(t *testing.T) {
 		{name: "canceled", err: fmt.Errorf("read: %w", context.Canceled), effects: []Effect{NoEffect}},
 		{name: "unrelated", err: errors.New("bad name"), effects: []Effect{NoEffect}},
 	} {
-		m := NewMonitor(slog.New(slog.DiscardHandler))
+		m := NewMonitor(t.Context(), slog.New(slog.DiscardHandler))
 		var calls []Call
 		for _, effect := range tt.effects {
 			calls = append(calls, m.Begin(t.Context(), effect))
@@ -51,7 +54,7 @@ func TestExplain(t *testing.T) {
 func TestExplainLeavesCauseUnchanged(t *testing.T) {
 	for _, effect := range []Effect{NoEffect, PossibleEffect} {
 		ctx, cancel := context.WithCancelCause(t.Context())
-		call := NewMonitor(slog.New(slog.DiscardHandler)).Begin(ctx, effect)
+		call := NewMonitor(t.Context(), slog.New(slog.DiscardHandler)).Begin(ctx, effect)
 		want := effect != NoEffect
 		other := &Error{Err: context.DeadlineExceeded, noEffect: want}
 		cancel(other)
@@ -60,6 +63,43 @@ func TestExplainLeavesCauseUnchanged(t *testing.T) {
 		call.Explain(&err)
 		if got := errors.Is(other, errdefs.ErrDisconnected); got != want {
 			t.Errorf("effect %d: the other call's error matches ErrDisconnected: %t, want %t", effect, got, want)
+		}
+	}
+}
+
+func TestExplainClosed(t *testing.T) {
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	connClosed := fmt.Errorf("read: %w", nats.ErrConnectionClosed)
+	for _, tt := range []struct {
+		name   string
+		ctx    context.Context
+		closed bool
+		err    error
+		want   string // the text, if the error is converted
+	}{
+		{"refused while leaving", t.Context(), false, fmt.Errorf("join: %w", lease.ErrLeft), "join: fabric: node closed"},
+		{"closed connection", t.Context(), true, connClosed, "read: fabric: node closed"},
+		{"closed connection and ended context", ended, true, connClosed, "read: fabric: node closed"},
+		{"internal context", t.Context(), true, context.Canceled, "context canceled: fabric: node closed"},
+		{"caller's context", ended, true, context.Canceled, ""},
+		{"already converted", t.Context(), true, errdefs.ErrClosed, ""},
+		{"connection closed without Leave", t.Context(), false, connClosed, ""},
+		{"success", t.Context(), true, nil, ""},
+	} {
+		m := NewMonitor(t.Context(), slog.New(slog.DiscardHandler))
+		call := m.Begin(tt.ctx, NoEffect)
+		if tt.closed {
+			m.Close()
+		}
+
+		err := tt.err
+		call.Explain(&err)
+		switch {
+		case tt.want == "" && err != tt.err:
+			t.Errorf("%s: got %q, want %v unchanged", tt.name, err, tt.err)
+		case tt.want != "" && (err.Error() != tt.want || !errors.Is(err, errdefs.ErrClosed) || !errors.Is(err, tt.err)):
+			t.Errorf("%s: got %q, want %q, which matches ErrClosed and %q", tt.name, err, tt.want, tt.err)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/errdefs"
+	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
 const (
@@ -32,3 +33,20 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error        { return e.Err }
 func (e *Error) Is(target error) bool { return e.noEffect && target == errdefs.ErrDisconnected }
+
+// A closedError says that a call has failed with err because its node has left, or is leaving.
+type closedError struct{ err error }
+
+// Error replaces the texts with which the layers below report that. They would send people looking
+// for a broken connection.
+func (e *closedError) Error() string {
+	closed := errdefs.ErrClosed.Error()
+	text := strings.NewReplacer(nats.ErrConnectionClosed.Error(), closed, lease.ErrLeft.Error(), closed).Replace(e.err.Error())
+	if !strings.Contains(text, closed) {
+		text += ": " + closed
+	}
+	return text
+}
+
+func (e *closedError) Unwrap() error        { return e.err }
+func (e *closedError) Is(target error) bool { return target == errdefs.ErrClosed }
