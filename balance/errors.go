@@ -19,7 +19,8 @@ var (
 	// ErrJoined: the node is already a member of the group.
 	ErrJoined = errors.New("balance: the node is already in the group")
 	// ErrMismatch: the member and the group divide the work in different ways. They differ in
-	// Layout, Mode, PerZone, or in whether there are Partitions.
+	// Layout, Mode, PerZone, or in whether there are Partitions, or the group has FixedPartitions. The
+	// error's text names the settings.
 	ErrMismatch = errors.New("balance: the group divides its work in another way")
 	// ErrNotHeld: the member does not have the index, or no longer has it.
 	ErrNotHeld = errors.New("balance: index not held")
