@@ -19,7 +19,7 @@ func ExampleStatic() {
 	}
 	share := g.Share()
 	for row := range 10 {
-		if share.Has(row % share.Total) {
+		if share.First >= 0 && share.Has(row%share.Total) { // after Join, Total can be 0 without an index
 			fmt.Println("row", row, "is ours")
 		}
 	}

@@ -19,7 +19,8 @@ type Share struct {
 	// only if First is -1.
 	Workers int
 	// Total is the number of indices in the group. After the member has left or lost its indices, it counts
-	// those of the other members in the last view.
+	// those of the other members in the last view. So it can be 0 when First is -1: check First before you
+	// compute hash % Total.
 	Total int
 	// Epoch is the number of the view. It is the same at every member that acts on this view.
 	Epoch uint64
