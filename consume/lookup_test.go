@@ -39,7 +39,7 @@ func (b *fixture) answerNotFound() (stop func()) {
 // answerInfo answers every STREAM.INFO with info, as a server that is cut off from its two peers would, until stop is called.
 func (b *fixture) answerInfo(info jetstream.StreamInfo, leader string) (stop func()) {
 	cutOff := time.Now()
-	return b.s.Intercept("$JS.API.STREAM.INFO.ORDERS", func(request []byte) []byte {
+	return b.s.Intercept("$JS.API.STREAM.INFO."+info.Config.Name, func(request []byte) []byte {
 		if len(request) > 0 {
 			return nil
 		}
