@@ -328,10 +328,11 @@ func checkMessages(records []nemesisRecord, by []string, windows []faultWindow) 
 		member := senderReceiver{d.run, memberOf(by[i])}
 		reliable := strings.HasSuffix(r.Run, reliableSuffix)
 		during := faultAt(windows, r.At)
+		frozen := strings.Contains(during, "pause-server") || strings.Contains(during, "stall-")
 		switch {
 		case got[d][r.N]:
 			wrong = append(wrong, fmt.Errorf("%s got %d of %s twice, during: %s", d.receiver, r.N, d.run, during))
-		case r.N < last[d] && strings.Contains(during, "pause-server") && !reliable && !answered[member][r.N]:
+		case r.N < last[d] && frozen && !reliable && !answered[member][r.N]:
 			late++
 		case r.N < last[d]:
 			wrong = append(wrong, fmt.Errorf("%s got %d of %s after %d, during: %s", d.receiver, r.N, d.run, last[d], during))

@@ -157,13 +157,12 @@ func (nd *node) clusterConfig(routes []string, setup Setup) string {
 }
 
 func (nd *node) addr() string { return fmt.Sprintf("127.0.0.1:%d", nd.port) }
-func (nd *node) url() string  { return "nats://" + nd.addr() }
 
 // URLs returns the address of every member, running or not.
 func (c *Cluster) URLs() []string {
 	var urls []string
 	for _, nd := range c.nodes {
-		urls = append(urls, nd.url())
+		urls = append(urls, c.URLAt(nd.addr()))
 	}
 	return urls
 }
@@ -349,7 +348,7 @@ func (c *Cluster) control(urls ...string) (*nats.Conn, error) {
 func (c *Cluster) api(ctx context.Context, subject string, out any) error {
 	var urls []string
 	for _, nd := range c.running() {
-		urls = append(urls, nd.url())
+		urls = append(urls, c.URLAt(nd.addr()))
 	}
 	nc, err := c.control(urls...)
 	if err != nil {
@@ -404,7 +403,7 @@ func (c *Cluster) probe(ctx context.Context) error {
 		if err := nd.healthy(ctx); err != nil {
 			return err
 		}
-		nc, err := c.control(nd.url())
+		nc, err := c.control(c.URLAt(nd.addr()))
 		if err != nil {
 			return err
 		}

@@ -68,7 +68,8 @@ func (h *inProcessHost) logs() string { return h.log.String() }
 
 // processHost is a host in a process of its own.
 type processHost struct {
-	bin, conf, addr, log string
+	command         func(conf string) *exec.Cmd
+	conf, addr, log string
 
 	cmd  *exec.Cmd
 	done chan struct{} // closed when the process is gone
@@ -79,7 +80,7 @@ func (h *processHost) start() error {
 	if err != nil {
 		return err
 	}
-	h.cmd = exec.Command(h.bin, "-c", h.conf)
+	h.cmd = h.command(h.conf)
 	h.cmd.Stdout, h.cmd.Stderr = out, out
 	h.done = make(chan struct{})
 	DieWithParent(h.cmd)

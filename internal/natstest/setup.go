@@ -2,6 +2,7 @@ package natstest
 
 import (
 	"context"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -27,31 +28,41 @@ type Setup struct {
 	MaxStore string
 	// Config is appended to each member's configuration.
 	Config string
+	// Command returns the command of a member with this configuration file, to run another program
+	// than nats-server. It must handle the signals that nats-server does.
+	Command func(conf string) *exec.Cmd
+	// Login is the USER:PASSWORD that such a program requires. The cluster's URLs include it.
+	Login string
 }
 
 // StartSetup is like [StartProcesses], with further settings.
 func StartSetup(t testing.TB, n int, setup Setup) *Cluster {
 	t.Helper()
-	bins := make([]string, n)
-	for i := range bins {
+	commands := make([]func(conf string) *exec.Cmd, n)
+	for i := range commands {
+		if setup.Command != nil {
+			commands[i] = setup.Command
+			continue
+		}
 		version := ""
 		if i < len(setup.Versions) {
 			version = setup.Versions[i]
 		}
-		bins[i] = mustBuild(t, version)
+		commands[i] = serverCommand(t, version)
 	}
 	return newCluster(t, n, setup, func(nd *node) host {
-		return &processHost{bin: bins[nd.index], conf: nd.conf, addr: nd.addr(), log: filepath.Join(nd.dir, "log")}
+		return &processHost{command: commands[nd.index], conf: nd.conf, addr: nd.addr(), log: filepath.Join(nd.dir, "log")}
 	})
 }
 
-func mustBuild(t testing.TB, version string) string {
+// serverCommand builds nats-server, and returns the function that makes its command.
+func serverCommand(t testing.TB, version string) func(conf string) *exec.Cmd {
 	t.Helper()
 	bin, err := serverBinary(t, version)
 	if err != nil {
 		t.Fatalf("natstest: build nats-server %s: %v", version, err)
 	}
-	return bin
+	return func(conf string) *exec.Cmd { return exec.Command(bin, "-c", conf) }
 }
 
 // routesOf returns the routes of member i: the direct ones, or those through proxies.
@@ -78,6 +89,17 @@ func (c *Cluster) routesOf(i int, routes []string) []string {
 // numbered to. Two members have one proxy for each direction, and use both.
 func (c *Cluster) Route(from, to int) *Proxy { return c.route[[2]int{from, to}] }
 
+// Addr returns the HOST:PORT at which member i accepts clients.
+func (c *Cluster) Addr(i int) string { return c.nodes[i].addr() }
+
+// URLAt returns the URL with which a client reaches a member at addr, such as that of a proxy.
+func (c *Cluster) URLAt(addr string) string {
+	if c.setup.Login == "" {
+		return "nats://" + addr
+	}
+	return "nats://" + c.setup.Login + "@" + addr
+}
+
 // noAdvertise returns settings that keep members and clients from discovering addresses that bypass the
 // proxies. The advertised address has no listener.
 func noAdvertise(setup Setup) string {
@@ -94,9 +116,9 @@ func (c *Cluster) Upgrade(i int, version string) {
 	if !ok {
 		c.t.Fatal("natstest: only a process has another version")
 	}
-	bin := mustBuild(c.t, version)
+	command := serverCommand(c.t, version)
 	c.Stop(i)
-	h.bin = bin
+	h.command = command
 	c.Start(i)
 }
 
