@@ -31,8 +31,9 @@ type actor struct {
 
 	// A patient actor behaves as a healthy program does: its calls have enough time, and its
 	// callbacks succeed.
-	patient bool
-	nested  bool // it acts inside a callback
+	patient  bool
+	isWorker bool
+	nested   bool // it acts inside a callback
 }
 
 func (r *run) newActor(ctx context.Context, p *process, role string, d *dice) *actor {
@@ -49,8 +50,15 @@ func (a *actor) fork(ctx context.Context) *actor {
 
 func (a *actor) logf(format string, args ...any) { logf(a.label+" "+format, args...) }
 
-// pickName returns the name of an election, a job or a lock.
-func (a *actor) pickName(kind string) string { return fmt.Sprint(kind, a.below(a.run.names)) }
+// pickName returns the name of an election, a job or a lock. Workers mostly use one name after the
+// other, so that they compete for it from its first use on.
+func (a *actor) pickName(kind string) string {
+	r := a.run
+	if a.isWorker && a.chance(85) {
+		return fmt.Sprint(kind, min(int(r.callsMade.Load())*r.names/r.calls, r.names-1))
+	}
+	return fmt.Sprint(kind, a.below(r.names))
+}
 
 // allNames returns every result of pickName.
 func (r *run) allNames(kind string) (names []string) {
@@ -86,6 +94,27 @@ func (a *actor) pause() {
 		sleep(a.ctx, a.between(time.Microsecond, a.run.tempo))
 	default:
 		sleep(a.ctx, a.between(a.run.tempo/10, a.run.tempo))
+	}
+}
+
+// stay waits for a time in which a member of a group often gets work.
+func (a *actor) stay() {
+	if a.chance(80) {
+		sleep(a.ctx, a.between(30*time.Millisecond, time.Second))
+	}
+}
+
+// takeTurn calls f while it holds the mutex. If that is taken, it seldom calls f, because the node is
+// in the group already and would only be refused.
+func (a *actor) takeTurn(membership *sync.Mutex, f func()) {
+	switch {
+	case membership.TryLock():
+		defer membership.Unlock()
+		f()
+	case a.patient || a.chance(3):
+		f()
+	default:
+		sleep(a.ctx, 100*time.Millisecond)
 	}
 }
 

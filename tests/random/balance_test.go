@@ -16,14 +16,15 @@ const groupName = "group"
 
 func groups() *feature {
 	return &feature{
-		name: "groups",
+		name:  "groups",
+		calls: 130,
 		operations: []operation{
-			{name: "join group", do: joinGroup},
+			{name: "join group", do: func(a *actor) { a.takeTurn(&a.inGroup, func() { pick(a.dice, joinGroup, joinGroup, runTasks)(a) }) }},
 			{name: "observe group", do: observeGroup},
 			{name: "evict", do: evictMember, nestable: true},
 			{name: "delete group", do: deleteGroup},
 		},
-		serve:     serveGroup,
+		serve:     func(a *actor) { a.takeTurn(&a.inGroup, func() { serveGroup(a) }) },
 		converged: everyIndexHasAnOwner,
 	}
 }
@@ -42,7 +43,13 @@ type member struct {
 	assigned   map[int]func() // for each index, the function that records the end of its work
 }
 
-func indexName(i int) string { return fmt.Sprint("index ", i) }
+// resourceName returns the name under which an index, or its task, has one holder.
+func (m *member) resourceName(kind string, i int) string {
+	if m.run.groupMode == balance.Default {
+		return fmt.Sprint(kind, " ", i, " at ", m.name) // other processes may have it too, for a moment
+	}
+	return fmt.Sprint(kind, " ", i)
+}
 
 func (a *actor) newMember() (*member, balance.Config) {
 	r := a.run
@@ -90,11 +97,7 @@ func (m *member) onAssign(ctx context.Context, indices []int) {
 	}
 
 	for _, i := range indices {
-		name := indexName(i)
-		if m.run.groupMode == balance.Default {
-			name += " at " + m.name // other processes may have it too, for a moment
-		}
-		release := m.hold(name, 0, whileHeld(ctx))
+		release := m.hold(m.resourceName("index", i), 0, whileHeld(ctx))
 		m.assignedMu.Lock()
 		m.assigned[i] = release
 		m.assignedMu.Unlock()
@@ -143,7 +146,7 @@ func (m *member) checkEnd() {
 
 // joinGroup often joins again at once, so that the leave and the join fall into one view.
 func joinGroup(a *actor) {
-	for again := true; again; again = a.chance(40) {
+	for again := true; again; again = a.ctx.Err() == nil && a.chance(50) {
 		m, cfg := a.newMember()
 		if m.join(cfg) != nil {
 			return
@@ -151,10 +154,48 @@ func joinGroup(a *actor) {
 		a.concurrently(
 			func(a *actor) { a.repeat(func() { m.use(a) }) },
 			func(a *actor) {
-				a.repeat(a.pause)
+				a.stay()
 				m.leave(a)
 			},
 		)
+	}
+}
+
+func runTasks(a *actor) {
+	m, cfg := a.newMember()
+	cfg.NotReady = false
+	m.mayBeReady.Store(true)
+	if a.chance(50) {
+		cfg.OnAssign, cfg.OnRevoke, cfg.OnChange = nil, nil, nil
+	}
+
+	ctx, cancel := context.WithTimeout(a.ctx, a.between(time.Millisecond, 2*a.run.lease))
+	defer cancel()
+	tasksPanic := a.chance(10)
+	var started atomic.Bool
+	err := a.callUntil(ctx, &m.callbacks, "balance.Run", func(ctx context.Context) error {
+		return balance.Run(ctx, a.node, cfg, func(ctx context.Context, task *balance.Task) error {
+			started.Store(true)
+			defer m.enterWork(a, fmt.Sprint("the function for ", task))()
+			token, _ := task.Token() // 0 unless the group is strict and the task holds
+			defer a.hold(m.resourceName("task", task.Index()), token, whileHeld(ctx))()
+			if tasksPanic && a.chance(50) {
+				panic(errPanic)
+			}
+
+			if a.chance(20) {
+				a.fork(fabric.Held(ctx)).call("Task.Put", func(ctx context.Context) error { return task.Put(ctx, "key", a.newData()) })
+			}
+			if a.chance(80) {
+				<-ctx.Done()
+			}
+			return a.behave(ctx)
+		})
+	})
+
+	// Run waits for the callbacks unless it panics, or could not join.
+	if started.Load() && err != errPanic {
+		m.checkEnd()
 	}
 }
 

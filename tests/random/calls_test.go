@@ -2,11 +2,16 @@ package random
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"maps"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/fabric"
 )
 
 // promptly is how soon a call returns after its context has ended, and its callbacks have returned.
@@ -30,6 +35,8 @@ func (r *run) overrun(function string) time.Duration {
 		return 2 * time.Second
 	case "Consumer.Handle", "Consumer.Leave":
 		return 11 * time.Second
+	case "balance.Run":
+		return 2500 * time.Millisecond
 	case "Locker.Do":
 		return r.lease
 	case "Election.Lead", "Term.Resign", "Term.Transfer":
@@ -88,19 +95,33 @@ func (a *actor) callUntil(ctx context.Context, cb *callbacks, what string, f fun
 	} else {
 		a.logf("calls %s", what)
 	}
+	a.countCall()
 	returned := make(chan struct{})
 	defer close(returned)
 	defer context.AfterFunc(ctx, func() { a.awaitReturn(what, cb, returned) })()
 
 	defer func() {
-		if value := recover(); value == errPanic {
+		if value := recover(); value != nil {
+			if cause, ok := value.(error); !ok || !errors.Is(cause, errPanic) {
+				panic(value)
+			}
 			err = errPanic
-		} else if value != nil {
-			panic(value)
 		}
 		a.logf("%s returns %v", what, err)
+		a.checkError(what, err)
 	}()
 	return f(ctx)
+}
+
+// checkError fails if a program could not tell from err that its node has left.
+func (a *actor) checkError(what string, err error) {
+	endsNode := what == "Node.Leave" || what == "Node.Drain"
+	if endsNode || !errors.Is(err, nats.ErrConnectionClosed) || errors.Is(err, fabric.ErrClosed) {
+		return
+	}
+	if a.node != nil && context.Cause(a.node.Context()) == fabric.ErrClosed {
+		failf("wrong error: that of %s does not match fabric.ErrClosed, but the node of %s has left: %v", what, a.label, err)
+	}
 }
 
 // awaitReturn fails if a call whose context has ended does not return in time.

@@ -14,7 +14,8 @@ var errInterrupted = errors.New("the context of Handle has ended")
 
 func consumers() *feature {
 	return &feature{
-		name: "consumers",
+		name:  "consumers",
+		calls: 55,
 		operations: []operation{
 			{name: "consume", do: consumeStream},
 			{name: "skip or retry", do: skipOrRetry, nestable: true},
@@ -22,7 +23,7 @@ func consumers() *feature {
 			{name: "replay", do: replay},
 		},
 		setUp:     func(r *run) { r.stream.create(r) },
-		serve:     func(a *actor) { a.runConsumer() },
+		serve:     func(a *actor) { a.takeTurn(&a.inConsumerGroup, a.runConsumer) },
 		converged: everyMessageIsHandled,
 	}
 }
@@ -41,21 +42,21 @@ func (r *run) consumerConfig() consume.Config {
 
 // consumeStream often joins again at once, as a retry loop does. Messages arrive meanwhile.
 func consumeStream(a *actor) {
-	a.concurrently(
-		func(a *actor) {
-			for a.runConsumer() && a.chance(50) {
-			}
-		},
-		func(a *actor) { a.repeat(func() { a.run.stream.publish(a) }) },
-	)
+	a.takeTurn(&a.inConsumerGroup, func() {
+		for again := true; again; again = a.ctx.Err() == nil && a.chance(60) {
+			a.concurrently(
+				(*actor).runConsumer,
+				func(a *actor) { a.repeat(func() { a.run.stream.publishSome(a) }) },
+			)
+		}
+	})
 }
 
-// runConsumer reports whether it could join.
-func (a *actor) runConsumer() (joined bool) {
+func (a *actor) runConsumer() {
 	cb := &callbacks{owner: "the consumer"}
 	cfg := a.run.consumerConfig()
 	cfg.Workers = 1 + a.below(4)
-	cfg.Attempts = 1 + a.below(3)
+	cfg.Attempts = pick(a.dice, 1, 1, 2, 3)
 	cfg.Backoff = 20 * time.Millisecond
 	cfg.OnSkip = func(m *consume.Message, err error) {
 		defer cb.enterWork(a, fmt.Sprint("OnSkip ", m.Sequence))()
@@ -71,13 +72,13 @@ func (a *actor) runConsumer() (joined bool) {
 		return err
 	})
 	if err != nil {
-		return false
+		return
 	}
 	defer cb.end(a)
 
 	handle := func(a *actor) { a.handleStream(c, cb) }
 	leave := func(a *actor) {
-		a.repeat(a.pause)
+		a.stay()
 		c.Stats()
 		a.callWith(cb, "Consumer.Leave", c.Leave)
 	}
@@ -89,7 +90,6 @@ func (a *actor) runConsumer() (joined bool) {
 	default:
 		leave(a)
 	}
-	return true
 }
 
 func (a *actor) handleStream(c *consume.Consumer, cb *callbacks) {
@@ -97,7 +97,7 @@ func (a *actor) handleStream(c *consume.Consumer, cb *callbacks) {
 	defer cancel()
 	if !a.patient {
 		a.pause() // a program may open its database first
-		defer time.AfterFunc(a.between(a.run.tempo, 2*a.run.lease), cancel).Stop()
+		defer time.AfterFunc(a.between(50*time.Millisecond, a.run.lease), cancel).Stop()
 	}
 
 	a.callUntil(ctx, cb, "Consumer.Handle", func(handleCtx context.Context) error {

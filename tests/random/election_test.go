@@ -10,7 +10,8 @@ import (
 
 func elections() *feature {
 	return &feature{
-		name: "elections",
+		name:  "elections",
+		calls: 160,
 		operations: []operation{
 			{name: "lead", do: func(a *actor) { lead(a, a.pickName("election")) }},
 			{name: "campaign", do: campaign},
@@ -18,16 +19,16 @@ func elections() *feature {
 			{name: "observe election", do: observeElection, nestable: true},
 			{name: "delete election", do: func(a *actor) { deleteElection(a, a.pickName("election")) }},
 		},
-		serve:     func(a *actor) { a.forEachName("election", lead) },
+		serve:     func(a *actor) { a.serveEachName("election", lead) },
 		converged: everyElectionHasALeader,
 	}
 }
 
-// forEachName calls f concurrently for all names of a kind.
-func (a *actor) forEachName(kind string, f func(a *actor, name string)) {
+// serveEachName runs the service f for all names of a kind.
+func (a *actor) serveEachName(kind string, f func(a *actor, name string)) {
 	var functions []func(*actor)
 	for _, name := range a.run.allNames(kind) {
-		functions = append(functions, func(a *actor) { f(a, name) })
+		functions = append(functions, func(a *actor) { a.keepServing(func(a *actor) { f(a, name) }) })
 	}
 	a.concurrently(functions...)
 }
@@ -45,7 +46,7 @@ func (a *actor) candidateConfig(name string) election.Config {
 		return election.Config{Name: name}
 	}
 	return election.Config{
-		Name: name, Priority: a.below(3), Preempt: a.chance(50), HoldOnSuspend: a.chance(15),
+		Name: name, Priority: a.below(3), Preempt: a.chance(70), HoldOnSuspend: a.chance(15),
 		Grace: pick(a.dice, 0, 0, a.run.lease/10),
 	}
 }
@@ -66,7 +67,13 @@ func lead(a *actor, name string) {
 			defer cb.enterWork(a, "the function")()
 			defer a.holdTerm(ctx, cfg, term)()
 			if a.patient {
-				<-ctx.Done()
+				// It lets the workers lead too, for as long as they run.
+				select {
+				case <-a.run.faultsStopped:
+					<-ctx.Done()
+				case <-ctx.Done():
+				case <-time.After(a.run.tempo):
+				}
 				return nil
 			}
 

@@ -18,7 +18,8 @@ const (
 
 func messaging() *feature {
 	return &feature{
-		name: "messaging",
+		name:  "messaging",
+		calls: 300,
 		operations: []operation{
 			{name: "handle", do: handleMessages},
 			{name: "request", do: request, nestable: true},

@@ -42,7 +42,7 @@ func (h *host) injectFaults(ctx context.Context) {
 // outage waits for a time that may be much shorter than the lease, or longer.
 func (a *actor) outage() {
 	lease := a.run.lease
-	time.Sleep(pick(a.dice, a.between(time.Millisecond, lease), a.between(lease/2, 2*lease)))
+	time.Sleep(pick(a.dice, a.between(time.Millisecond, lease), a.between(lease/2, lease*3/2)))
 }
 
 func cutWith(cut func(*natstest.Link)) func(*host, *actor) {

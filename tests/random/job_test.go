@@ -16,7 +16,8 @@ type jobLedger struct{ succeeded sync.Map }
 
 func jobs() *feature {
 	return &feature{
-		name: "jobs",
+		name:  "jobs",
+		calls: 80,
 		operations: []operation{
 			{name: "run job", do: runJob},
 			{name: "follow schedule", do: func(a *actor) { followSchedule(a, a.pickName("job")) }},
@@ -24,7 +25,7 @@ func jobs() *feature {
 			{name: "pause job", do: pauseJob},
 			{name: "delete job", do: func(a *actor) { deleteElection(a, a.pickName("job")) }},
 		},
-		serve:     func(a *actor) { a.forEachName("job", followSchedule) },
+		serve:     func(a *actor) { a.serveEachName("job", followSchedule) },
 		converged: everyJobRuns,
 	}
 }
@@ -38,10 +39,8 @@ func (a *actor) job(name string, cb *callbacks) func(context.Context, *election.
 	return func(ctx context.Context, term *election.Term) error {
 		defer cb.enterWork(a, "the job")()
 		defer a.hold(name, term.Token(), whileHeld(ctx))()
-		select {
-		case <-a.run.faultsStopped:
+		if a.run.faultsHaveStopped() {
 			a.run.jobs.succeeded.Store(name, true)
-		default:
 		}
 		if a.patient {
 			return nil

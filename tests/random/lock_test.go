@@ -8,12 +8,13 @@ import (
 	"github.com/natsfabric/natsfabric/lock"
 )
 
-// lockLimits makes the first lock a mutex, and the second a semaphore.
-var lockLimits = map[string]int{"lock0": 1, "lock1": 2}
+// lockLimits makes the second lock a semaphore.
+var lockLimits = map[string]int{"lock0": 1, "lock1": 2, "lock2": 1}
 
 func locks() *feature {
 	return &feature{
-		name: "locks",
+		name:  "locks",
+		calls: 140,
 		operations: []operation{
 			{name: "do", do: doLocked, nestable: true},
 			{name: "acquire", do: acquireLock, nestable: true},

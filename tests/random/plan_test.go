@@ -14,6 +14,8 @@ type feature struct {
 	// operations are what workers do. The first one creates the feature's main object, so every plan
 	// with this feature has it.
 	operations []operation
+	// calls is how many calls a narrow mix makes. It is lower where they take more processor time.
+	calls int
 	// setUp, if not nil, runs before the nodes join.
 	setUp func(*run)
 	// serve uses the feature as a healthy service would, until the actor's context or its node ends.
@@ -34,11 +36,14 @@ func allFeatures() []*feature {
 	return []*feature{messaging(), elections(), jobs(), locks(), groups(), consumers()}
 }
 
+const wideMixCalls = 120
+
 // A plan is what a seed decides before the run.
 type plan struct {
 	features   []*feature
 	operations []operation // an operation that is listed twice runs twice as often
 	faults     []fault
+	calls      int // how many calls the workers make together
 
 	lease       time.Duration
 	tempo       time.Duration // the longest pause of a worker or a callback
@@ -60,16 +65,16 @@ type plan struct {
 func newPlan(seed uint64) plan {
 	d := newDice(seed)
 	p := plan{
-		lease:               pick(d, 2*time.Second, 3*time.Second),
+		lease:               pick(d, 2*time.Second, 2*time.Second, 3*time.Second),
 		tempo:               pick(d, 20*time.Millisecond, 200*time.Millisecond, time.Second),
 		latency:             pick(d, 0, 0, 100*time.Microsecond, 3*time.Millisecond),
 		slowPercent:         pick(d, 2, 5, 15, 30),
-		services:            d.below(len(pids)),
-		names:               pick(d, 1, 1, 2),
+		services:            pick(d, 0, 0, 1, 1, 2),
+		names:               pick(d, 1, 2, 3),
 		groupMode:           pick(d, balance.Default, balance.StrictIndex, balance.StrictIndex, balance.StrictEpoch),
 		groupRejoin:         pick(d, 0, 0, 500*time.Millisecond),
 		consumerOutput:      d.chance(30),
-		consumerPartitioned: d.chance(85), // otherwise there are 64 partitions, which take longer
+		consumerPartitioned: d.chance(90), // otherwise there are 64 partitions, which take longer
 	}
 	if d.chance(60) {
 		p.groupPartitions = 6
@@ -81,8 +86,10 @@ func newPlan(seed uint64) plan {
 	all := allFeatures()
 	if turn := int(seed % uint64(len(all)+2)); turn < len(all) {
 		p.features = all[turn : turn+1]
+		p.calls = all[turn].calls
 	} else {
 		p.features = slices.DeleteFunc(all, func(f *feature) bool { return f != all[0] && d.chance(25) })
+		p.calls = wideMixCalls
 	}
 
 	operationPercent := pick(d, 15, 50, 100)

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/election"
@@ -39,6 +41,10 @@ func plantedBugs() map[string]plantedBug {
 		"call that ignores its context": {func(a *actor) {
 			a.call("Node.Receive", func(context.Context) error { return errorOf(a.node.Receive(a.run.t.Context())) })
 		}, "late return"},
+		"closed connection of a node that has left": {func(a *actor) {
+			a.endNode("Node.Leave", a.node.Leave)
+			a.call("Planted.Read", func(context.Context) error { return nats.ErrConnectionClosed })
+		}, "wrong error"},
 		"callback after the return": {func(a *actor) {
 			a.callBlocking("Planted.Handle", func(_ context.Context, cb *callbacks) error {
 				time.AfterFunc(time.Millisecond, func() { cb.enter(a, "the handler")() })
@@ -87,10 +93,11 @@ func plantedPlan(name string) plan {
 		if _, done := a.received.LoadOrStore(name, true); !done {
 			plantedBugs()[name].do(a)
 		}
+		a.countCall()
 	}
 	return plan{
 		features: []*feature{elections(), locks(), groups(), consumers()}, operations: []operation{{name: name, do: do}},
-		lease: fabric.DefaultLease, tempo: 100 * time.Millisecond, names: 1,
+		lease: fabric.DefaultLease, tempo: 100 * time.Millisecond, names: 1, calls: 20,
 	}
 }
 

@@ -56,7 +56,11 @@ func (l *streamLedger) close() {
 	}
 }
 
-func (l *streamLedger) publish(a *actor) { l.publishKey(a, a.below(streamKeys)) }
+func (l *streamLedger) publishSome(a *actor) {
+	for range 1 + a.below(3) {
+		l.publishKey(a, a.below(streamKeys))
+	}
+}
 
 func (l *streamLedger) publishKey(a *actor, key int) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(a.ctx), time.Second)
