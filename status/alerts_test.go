@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/natsfabric/natsfabric/internal/gauge"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -63,13 +64,14 @@ func ruleTest(name string, inputs []string, want ...string) fields {
 }
 
 // runRuleTests runs tests against deploy/monitoring/alerts.yml.
-func runRuleTests(t *testing.T, tests []fields) {
+func runRuleTests(t *testing.T, evaluationInterval time.Duration, tests []fields) {
 	t.Helper()
 	promtool := natstest.Program(t, "promtool", "run .ci/promtool")
 	rules := natstest.Must(filepath.Abs(filepath.Join("..", "deploy", "monitoring", "alerts.yml")))(t)
 	natstest.Must(os.ReadFile(rules))(t) // so that the go command does not cache the result across changes
 	path := filepath.Join(t.TempDir(), "test.yml")
-	natstest.Check(t, os.WriteFile(path, natstest.Must(json.Marshal(fields{"rule_files": []string{rules}, "tests": tests}))(t), 0o600))
+	file := fields{"rule_files": []string{rules}, "evaluation_interval": evaluationInterval.String(), "tests": tests}
+	natstest.Check(t, os.WriteFile(path, natstest.Must(json.Marshal(file))(t), 0o600))
 	for _, args := range [][]string{{"check", "rules", rules}, {"test", "rules", path}} {
 		if out, err := exec.Command(promtool, args...).CombinedOutput(); err != nil {
 			t.Errorf("promtool %s: %v\n%s", args[0], err, out)
@@ -121,7 +123,7 @@ func TestEveryCodeHasAnAlert(t *testing.T) {
 	for alert, alerts := range want {
 		checks = append(checks, fields{"eval_time": "10m", "alertname": alert, "exp_alerts": alerts})
 	}
-	runRuleTests(t, []fields{{"interval": "1m", "input_series": series, "alert_rule_test": checks}})
+	runRuleTests(t, time.Minute, []fields{{"interval": "1m", "input_series": series, "alert_rule_test": checks}})
 }
 
 func TestAlertRules(t *testing.T) {
@@ -136,7 +138,7 @@ func TestAlertRules(t *testing.T) {
 	)
 	alert := func(name string) string { return `{alertname="Natsfabric` + name + `"}` }
 	outage := func(code string) string { return `{alertname="NatsfabricOutage",code="` + code + `"}` }
-	runRuleTests(t, []fields{
+	runRuleTests(t, time.Minute, []fields{
 		ruleTest("healthy", []string{connected, readable, `problems{severity="critical"} 0x40`}),
 		ruleTest("a problem that has just begun", []string{connected, readable, noLeader + "_x39 1 1"}),
 		ruleTest("a problem that has ended", []string{connected, readable, noLeader + "1x38 stale"}),

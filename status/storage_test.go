@@ -62,7 +62,7 @@ func TestAlertRulesForReplicas(t *testing.T) {
 	lost := func(server, minutes string) string {
 		return fmt.Sprintf(`problems_by_object{code="replica_lost",severity="warning",object=%q} %s`, server, minutes)
 	}
-	runRuleTests(t, []fields{
+	runRuleTests(t, time.Minute, []fields{
 		ruleTest("a lasting loss", append(healthy, lost("c", "_x30 1x10")), `{alertname="NatsfabricWarning",code="replica_lost",object="c"}`),
 		ruleTest("a slow rolling restart", append(healthy, lost("a", "_x29 1x3 stale"), lost("b", "_x33 1x3 stale"), lost("c", "_x37 1x3"))),
 	})

@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/internal/atomicfile"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -46,13 +47,17 @@ var alertDelays = strings.NewReplacer("for: 1m", "for: 15s", "for: 2m", "for: 20
 
 // startPrometheus scrapes the processes at urls every four seconds.
 func startPrometheus(t *testing.T, program string, urls ...string) prometheusServer {
-	dir, address := t.TempDir(), freeAddress()
 	targets := must(json.Marshal(cli.NamesOf(urls, func(url string) string { return strings.TrimPrefix(url, "http://") })))
 	config := regexp.MustCompile(`targets: .*`).ReplaceAllString(readDeployFile(t, "monitoring/prometheus.yml"), "targets: "+string(targets))
 	// A scrape can take 3 s in an outage, and may not take longer than its interval.
 	config = strings.NewReplacer("scrape_interval: 15s", "scrape_interval: 4s", "evaluation_interval: 15s", "evaluation_interval: 1s").Replace(config)
+	return runPrometheus(t, program, config, alertDelays.Replace(readDeployFile(t, "monitoring/alerts.yml")))
+}
+
+func runPrometheus(t *testing.T, program, config, rules string) prometheusServer {
+	dir, address := t.TempDir(), freeAddress()
 	natstest.Check(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(config), 0o600))
-	natstest.Check(t, os.WriteFile(filepath.Join(dir, "alerts.yml"), []byte(alertDelays.Replace(readDeployFile(t, "monitoring/alerts.yml"))), 0o600))
+	natstest.Check(t, os.WriteFile(filepath.Join(dir, "alerts.yml"), []byte(rules), 0o600))
 	startProgram(t, program, "--config.file", filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path", filepath.Join(dir, "data"),
 		"--web.listen-address", address).prints("Server is ready")
 	return prometheusServer{t, "http://" + address}
@@ -190,6 +195,67 @@ func TestPrometheusReportsAFailingJob(t *testing.T) {
 
 	natstest.Check(t, os.Remove(broken))
 	p.awaitHealthy()
+}
+
+// Services get new addresses while Prometheus scrapes at its default interval of a minute. In this test
+// a minute takes three seconds, in the rules too. Whether an old and a new leader are seen together
+// depends on when each is scraped, so there are several services.
+func TestPrometheusIgnoresADeploy(t *testing.T) {
+	natstest.Slow(t)
+	t.Parallel()
+	program := natstest.Program(t, "prometheus", "run .ci/promtool")
+	const minute = 3 * time.Second
+	rules := regexp.MustCompile(`\b\d+m\b`).ReplaceAllStringFunc(readDeployFile(t, "monitoring/alerts.yml"), func(d string) string {
+		return fmt.Sprintf("%.0fs", must(time.ParseDuration(d)).Minutes()*minute.Seconds())
+	})
+	targetsFile := tempFile(t, "targets.json", "[]")
+	p := runPrometheus(t, program, fmt.Sprintf(`{global: {scrape_interval: %v, evaluation_interval: 250ms}, rule_files: [alerts.yml],
+  scrape_configs: [{job_name: natsfabric, file_sd_configs: [{files: [%q]}]}]}`, minute, targetsFile), rules)
+
+	url := natstest.Start(t).URL()
+	startReplica := func(url, service string) *proc {
+		replica := command(t, "lead", service, "-k", "shop", "-s", url, "--ttl", "15s", "--retry", "--transfer-on-term",
+			"--http", "127.0.0.1:0", "--", "sleep", "1000").start()
+		awaitStatusCode(t, replica.httpURL()+"/readyz", 200)
+		return replica
+	}
+	startServices := func() (replicas []*proc) {
+		for _, service := range []string{"api", "billing", "mailer", "search"} {
+			replicas = append(replicas, startReplica(url, service))
+		}
+		return replicas
+	}
+	scrape := func(procs ...*proc) {
+		targets := cli.NamesOf(procs, func(p *proc) string { return strings.TrimPrefix(p.httpURL(), "http://") })
+		natstest.Check(t, atomicfile.Replace(targetsFile, must(json.Marshal([]map[string]any{{"targets": targets}})), 0o600))
+		untilWithin(t, time.Minute, fmt.Sprintf("^%d$", len(targets)), func() string {
+			return fmt.Sprint(strings.Count(checkResponse(t, p.url+"/api/v1/targets?state=active", 200), `"scrapeUrl"`))
+		})
+	}
+
+	old := startServices()
+	web := command(t, "web", "-k", "shop", "-s", url, "--http", "127.0.0.1:0").start()
+	scrape(append(old, web)...)
+	p.awaitHealthy()
+	began := time.Now()
+	for range 2 {
+		next := startServices()
+		scrape(slices.Concat(old, next, []*proc{web})...)
+		scrape(append(next, web)...)
+		for _, replica := range old {
+			replica.stop()
+		}
+		old = next
+		time.Sleep(3 * minute) // nothing shows that an alert is not going to fire
+	}
+	p.awaitHealthy()
+	if got := p.query(nameAlerts(fmt.Sprintf(`max_over_time(ALERTS{alertstate="firing"}[%.0fs])`, time.Since(began).Seconds()))); got != "" {
+		t.Errorf("the deploys have fired these alerts: %s", got)
+	}
+
+	// A leader on another server is a second one.
+	scrape(append(old, web, startReplica(natstest.Start(t).URL(), "api"))...)
+	untilWithin(t, time.Minute, "^TwoLeaders$", func() string { return p.query(nameAlerts(`ALERTS{alertstate="firing"}`)) })
 }
 
 // promtool accepts the shipped configuration, and the rules that it names.

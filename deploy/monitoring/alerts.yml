@@ -1,5 +1,9 @@
 # Alert rules for Prometheus. List this file under rule_files in its configuration.
 # docs/monitoring.md explains the alerts, and docs/reference/metrics.md lists the metrics.
+#
+# When a deploy removes a target, Prometheus keeps its last sample for two more scrape intervals. At an interval of a minute,
+# that outlasts the shorter delays below. So those rules also demand that a problem was seen in two scrapes of one process.
+# The rules are tested with intervals of 15 seconds and one minute.
 groups:
   - name: natsfabric
     rules:
@@ -7,6 +11,8 @@ groups:
         expr: max by (fabric) (natsfabric_connected)
       - record: fabric:natsfabric_status_readable:max
         expr: max by (fabric) (natsfabric_status_readable)
+      - record: fabric:natsfabric_mail_waiting_messages:max
+        expr: max by (fabric) (natsfabric_mail_waiting_messages)
       # The problem of NATS itself, from the first of three sources that has one: what status shows; the reason why the
       # processes' own renewals fail, if none can read the fabric and none has a lease left; and the loss of all connections.
       # A storage limit comes first, because it also costs a cluster its quorum, and some processes may see only that.
@@ -23,7 +29,12 @@ groups:
 
       # While NATS is the cause, the alerts about its consequences stay silent.
       - alert: NatsfabricOutage
-        expr: fabric_code:natsfabric_outage:max
+        expr: |
+          fabric_code:natsfabric_outage:max and on (fabric) (
+            count_over_time(natsfabric_problems_by_code{code=~"nats_.+"}[5m]) > 1
+            or count_over_time(natsfabric_renewal_failing[5m]) > 1
+            or count_over_time(natsfabric_connected[5m]) - sum_over_time(natsfabric_connected[5m]) > 1
+          )
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -43,7 +54,12 @@ groups:
         expr: |
           (
             max by (fabric, code, object) (natsfabric_problems_by_object{severity="critical"})
-            or (max by (fabric) (natsfabric_problems{severity="critical"}) > 0 unless on (fabric) natsfabric_problems_by_object)
+            and on (fabric, code, object) count_over_time(natsfabric_problems_by_object{severity="critical"}[5m]) > 1
+            or (
+              max by (fabric) (natsfabric_problems{severity="critical"}) > 0
+              and on (fabric) sum_over_time(natsfabric_problems{severity="critical"}[5m]) > natsfabric_problems{severity="critical"}
+              unless on (fabric) natsfabric_problems_by_object
+            )
           ) unless on (fabric) fabric_code:natsfabric_outage:max
         for: 2m
         labels: {severity: critical}
@@ -58,13 +74,18 @@ groups:
           (
             max by (fabric, code, object) (
               natsfabric_problems_by_object{severity="warning"}
+              and on (fabric, code, object) count_over_time(natsfabric_problems_by_object{severity="warning"}[5m]) > 1
               or max_over_time(natsfabric_problems_by_object{severity="warning", code="work_failing"}[2m])
               or (
                 max_over_time(natsfabric_problems_by_object{severity="warning", code="consumer_stuck"}[2m])
                 and on (fabric, object) max_over_time(natsfabric_problems_by_object{code="consumer_no_members"}[1m])
               )
             )
-            or (max by (fabric) (natsfabric_problems{severity="warning"}) > 0 unless on (fabric) natsfabric_problems_by_object)
+            or (
+              max by (fabric) (natsfabric_problems{severity="warning"}) > 0
+              and on (fabric) sum_over_time(natsfabric_problems{severity="warning"}[5m]) > natsfabric_problems{severity="warning"}
+              unless on (fabric) natsfabric_problems_by_object
+            )
           ) unless on (fabric) fabric_code:natsfabric_outage:max
         for: 5m
         labels: {severity: warning}
@@ -84,15 +105,20 @@ groups:
           summary: 'No process reports the state of {{ or $labels.fabric "any fabric" }}, so its problems raise no alerts'
           next: check that fabric-node web runs, that it can read the fabric, and that Prometheus scrapes it
       - alert: NatsfabricNotConnected
-        expr: natsfabric_connected == 0 unless on (fabric) fabric_code:natsfabric_outage:max
+        expr: |
+          natsfabric_connected == 0
+          and count_over_time(natsfabric_connected[5m]) - sum_over_time(natsfabric_connected[5m]) > 1
+          unless on (fabric) fabric_code:natsfabric_outage:max
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.fabric }} is not connected to NATS"
           next: 'on that machine: fabric-node doctor -k {{ reReplaceAll "/" " -e " $labels.fabric }}'
+      # A leader counts only if it also led three minutes ago. By then its predecessor's last sample is gone. A longer delay
+      # would not be enough, because a rolling deploy can hand over the leadership once for each replica.
       - alert: NatsfabricTwoLeaders
-        expr: sum by (fabric, election) (natsfabric_leader) > 1
-        for: 1m
+        expr: sum by (fabric, election) (natsfabric_leader and natsfabric_leader offset 3m == 1) > 1
+        for: 2m
         labels: {severity: critical}
         annotations:
           summary: Two processes lead {{ $labels.election }}, so two separate servers each have a fabric {{ $labels.fabric }}
@@ -118,7 +144,7 @@ groups:
           next: *status
       - alert: NatsfabricMailGrows
         expr: |
-          max by (fabric) (deriv(natsfabric_mail_waiting_messages[15m])) > 0
+          deriv(fabric:natsfabric_mail_waiting_messages:max[15m]) > 0
           unless on (fabric) max_over_time(fabric_code:natsfabric_outage:max[15m])
         for: 30m
         labels: {severity: warning}
