@@ -46,7 +46,7 @@ func (c *Consumer) followIdle(ctx context.Context, r *streamReader, created time
 			return
 		}
 		if target.Last <= pos {
-			info, err := c.checkedInfo(ctx)
+			info, err := c.checker.checkedInfo(ctx)
 			if err != nil || !info.Created.Equal(created) {
 				return // the next heartbeat retries
 			}
@@ -87,7 +87,7 @@ func (c *Consumer) checkFilteredStream() {
 		}
 	}
 	c.mu.Unlock()
-	info, err := c.checkedInfo(c.ctx)
+	info, err := c.checker.checkedInfo(c.ctx)
 	if err != nil {
 		return // the readers log such errors
 	}

@@ -52,7 +52,7 @@ func (c *Consumer) logLosses() {
 		}
 		logged = now
 	}
-	c.every(time.Second, func() {
+	every(c.ctx, time.Second, func() {
 		if time.Since(loggedAt) >= lossLogInterval {
 			log()
 		}

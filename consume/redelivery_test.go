@@ -180,7 +180,7 @@ func TestHangingRedeliveryIsStuck(t *testing.T) {
 			ctx := natstest.Within(t, time.Minute)
 			check := func(when string, want ...Stuck) {
 				t.Helper()
-				report, _ := w.buildReport()
+				report, _ := w.reporter.buildReport()
 				var reported []Stuck
 				for _, k := range report.Stuck {
 					reported = append(reported, Stuck(k))

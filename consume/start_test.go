@@ -18,8 +18,9 @@ func TestConcurrentFirstMembersAgreeOnStart(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		link := b.s.Link()
 		link.Delay(10 * time.Millisecond)
-		member := func(n *fabric.Node) *Consumer {
-			return newConsumer(t.Context(), n, nil, Config{Group: "g", Start: Start{New: true}})
+		member := func(n *fabric.Node) *groupSetup {
+			c := newConsumer(t.Context(), n, nil, Config{Group: "g", Start: Start{New: true}})
+			return &groupSetup{cfg: c.cfg, bucket: c.bucket, output: c.output}
 		}
 		early, late := member(b.node("a")), member(b.nodeOn(link, "b"))
 		time.AfterFunc(25*time.Millisecond, func() { early.loadOrCreateStart(t.Context(), &jetstream.StreamInfo{}, nil) })
