@@ -22,20 +22,20 @@ const maxSlowBackoffDelay = 32 * maxBackoffDelay
 
 // SlowBackoff is [Backoff] for a failure that lasts until an operator acts. Its delay starts at 200 ms and doubles up to 6.4 s.
 func SlowBackoff(ctx context.Context, attempt int) error {
-	return For(ctx, addJitter(Exponential(maxBackoffDelay, maxSlowBackoffDelay, attempt)))
+	return For(ctx, AddJitter(Exponential(maxBackoffDelay, maxSlowBackoffDelay, attempt)))
 }
 
 // BeforeRetry waits for the longest delay of [Backoff]. It is for a caller that does not count its attempts.
-func BeforeRetry(ctx context.Context) error { return For(ctx, addJitter(maxBackoffDelay)) }
+func BeforeRetry(ctx context.Context) error { return For(ctx, AddJitter(maxBackoffDelay)) }
 
 // BackoffUpTo is like [Backoff], but also caps the delay at limit before it adds the jitter.
 func BackoffUpTo(ctx context.Context, attempt int, limit time.Duration) error {
-	return For(ctx, addJitter(Exponential(firstBackoffDelay, min(limit, maxBackoffDelay), attempt)))
+	return For(ctx, AddJitter(Exponential(firstBackoffDelay, min(limit, maxBackoffDelay), attempt)))
 }
 
 // BackoffDelay returns how long [Backoff] would wait, for callers that do other work meanwhile.
 func BackoffDelay(attempt int) time.Duration {
-	return addJitter(Exponential(firstBackoffDelay, maxBackoffDelay, attempt))
+	return AddJitter(Exponential(firstBackoffDelay, maxBackoffDelay, attempt))
 }
 
 // Exponential returns first, doubled attempt times, but at most limit. It adds no jitter, and it does not
@@ -48,5 +48,5 @@ func Exponential(first, limit time.Duration, attempt int) time.Duration {
 	return first << attempt
 }
 
-// addJitter lengthens d by up to a quarter, so that processes that failed together do not retry together.
-func addJitter(d time.Duration) time.Duration { return d + rand.N(max(d/4, 1)) }
+// AddJitter lengthens d by up to a quarter, so that processes that failed together do not retry together.
+func AddJitter(d time.Duration) time.Duration { return d + rand.N(max(d/4, 1)) }

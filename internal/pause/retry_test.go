@@ -1,0 +1,41 @@
+package pause
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestRetry(t *testing.T) {
+	errTemporary, errFinal, errStopped := errors.New("temporary"), errors.New("final"), errors.New("stopped")
+	for name, tt := range map[string]struct {
+		results   []error // of the attempts; the last one repeats
+		timeout   time.Duration
+		wantCalls int
+		want      []error
+	}{
+		"success":           {[]error{errTemporary, errTemporary, nil}, time.Minute, 3, []error{nil}},
+		"final error":       {[]error{errTemporary, errFinal}, time.Minute, 2, []error{errFinal}},
+		"context ends":      {[]error{errTemporary}, 50 * time.Millisecond, 2, []error{errStopped, errTemporary}},
+		"context has ended": {[]error{errTemporary}, 0, 1, []error{errStopped, errTemporary}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeoutCause(t.Context(), tt.timeout, errStopped)
+			defer cancel()
+
+			calls := 0
+			err := Retry(ctx, func(err error) bool { return errors.Is(err, errTemporary) }, func() error {
+				calls++
+				return tt.results[min(calls, len(tt.results))-1]
+			})
+
+			for _, want := range tt.want {
+				if !errors.Is(err, want) || calls != tt.wantCalls {
+					t.Errorf("%s: got %v after %d calls, want %v after %d", name, err, calls, want, tt.wantCalls)
+				}
+			}
+		})
+	}
+}
