@@ -60,7 +60,7 @@ func dismissWarnings(ctx context.Context, node *fabric.Node, cfg Config) (dismis
 			seen.LostAt[r.PID] = r.LostAt
 		}
 	}
-	err = updateRecord(ctx, bucket, consumerecord.DismissalKey(cfg.Group), 0, func(old []byte) ([]byte, error) {
+	err = bucket.Update(ctx, consumerecord.DismissalKey(cfg.Group), 0, func(old []byte) ([]byte, error) {
 		if consumerecord.ParseDismissal(old).Includes(seen) {
 			return old, nil
 		}

@@ -255,7 +255,7 @@ func TestFilterMismatch(t *testing.T) {
 			t.Errorf("Handle after the transform has changed = %v, want ErrMismatch", err)
 		}
 		refused(Config{PartitionToken: 3})
-		natstest.Check(t, updateRecord(t.Context(), a.bucket, "d.g.start", 0, func([]byte) ([]byte, error) { return nil, nil }))
+		natstest.Check(t, a.bucket.Update(t.Context(), "d.g.start", 0, func([]byte) ([]byte, error) { return nil, nil }))
 		refused(Config{}, Config{PartitionToken: 3})
 		b.partition(consumerecord.DefaultPartitions)
 		b.join("c", cfg, bill)

@@ -111,7 +111,7 @@ func TestDeletedGroupDoesNotReturnAfterServerCrash(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
 		operator, ctx := b.node("operator"), natstest.Within(t, 5*time.Minute)
 		start := func([]byte) ([]byte, error) { return []byte(`{"partitions":64,"stream":"ORDERS"}`), nil }
-		natstest.Check(t, updateRecord(ctx, bucketOf(operator), consumerecord.StartKey("g"), 0, start))
+		natstest.Check(t, bucketOf(operator).Update(ctx, consumerecord.StartKey("g"), 0, start))
 		natstest.Check(t, DeleteGroup(ctx, operator, Config{Group: "g"}))
 		time.Sleep(3 * time.Second)
 		b.s.RestartAsAfterCrash()

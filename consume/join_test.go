@@ -61,7 +61,7 @@ func TestJoinRefusesOtherInput(t *testing.T) {
 						record = []byte(`{"partitions":64,"level":3,"created":"2000-01-01T00:00:00Z"}`)
 					}
 					replace := func([]byte) ([]byte, error) { return record, nil }
-					natstest.Check(t, updateRecord(t.Context(), inside.Host(n).Session.Bucket(), consumerecord.StartKey("g"), 0, replace))
+					natstest.Check(t, inside.Host(n).Session.Bucket().Update(t.Context(), consumerecord.StartKey("g"), 0, replace))
 				}
 				for _, cfg := range []Config{{Stream: "REFUNDS", Group: "g", KeyToken: 2}, {Stream: "ORDERS", Group: "g", KeyToken: 1}} {
 					c, err := Join(t.Context(), n, cfg)

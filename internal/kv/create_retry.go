@@ -18,7 +18,8 @@ const (
 )
 
 // retryBriefRefusal repeats create for briefRefusalTimeout, while JetStream refuses a stream with cfg
-// for a reason that sounds final, but may not be.
+// for a reason that sounds final, but may not be. Unlike pause.Retry, it then returns the refusal
+// itself, so that the caller can fall back to other settings.
 func retryBriefRefusal(ctx context.Context, cfg jetstream.StreamConfig, create func() error) error {
 	for waited := time.Duration(0); ; waited += createRetryInterval {
 		err := create()

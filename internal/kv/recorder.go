@@ -100,12 +100,10 @@ func (b *Bucket) EnsureRecorder(ctx context.Context, size int64) error {
 		size = b.chooseRecorderSize(ctx, account, have.Config.Replicas)
 	}
 	cfg := b.recorderConfig(have.Config.Replicas, max(size, minRecordBytes))
-	for n := 0; ; n++ { // retry after a timeout, because a new recorder has no source until this update
-		err := b.updateRecorder(ctx, have.Config, cfg)
-		if err == nil || apiErrorOf(err) != nil || pause.Backoff(ctx, n) != nil {
-			return err
-		}
-	}
+
+	// Retry after a timeout, because a new recorder has no source until this update.
+	unanswered := func(err error) bool { return apiErrorOf(err) == nil }
+	return pause.Retry(ctx, unanswered, func() error { return b.updateRecorder(ctx, have.Config, cfg) })
 }
 
 // updateRecorder changes the recorder's settings from have to want.
