@@ -138,6 +138,9 @@ func (ev eviction) write(ctx context.Context, b *kv.Bucket) error {
 	if err != nil {
 		return err
 	}
+
+	// Unlike kv.Bucket.Update, this retries every failed read, so that an operator's command outlasts
+	// an election of the servers.
 	for n := 0; ; n++ {
 		e, err := b.Get(ctx, ev.Key)
 		if err == nil {

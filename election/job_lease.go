@@ -20,18 +20,15 @@ func (e *Election) awaitGuestExpiry(ctx context.Context, g *lease.Grant) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(g.Context(), func() { cancel(context.Cause(g.Context())) })()
-	for n := 0; ; n++ {
-		wait, err := e.host.Session.GuestWait(ctx)
-		if err != nil {
-			if err := pause.Backoff(ctx, n); err != nil {
-				return err
-			}
-			continue
-		}
-		if wait == 0 {
-			return nil
-		}
-		e.cfg.Logger.Warn("the bucket was recreated or restored: waiting until no earlier run can still be in progress", "election", e.cfg.Name, "for", wait.Round(time.Second))
-		return pause.For(ctx, wait)
+
+	var wait time.Duration
+	err := pause.Retry(ctx, pause.AnyError, func() (err error) {
+		wait, err = e.host.Session.GuestWait(ctx)
+		return err
+	})
+	if err != nil || wait == 0 {
+		return err
 	}
+	e.cfg.Logger.Warn("the bucket was recreated or restored: waiting until no earlier run can still be in progress", "election", e.cfg.Name, "for", wait.Round(time.Second))
+	return pause.For(ctx, wait)
 }

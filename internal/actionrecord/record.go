@@ -80,17 +80,18 @@ func Store(ctx context.Context, s *lease.Session, r Record) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	r.PID = s.PID()
-	for n := 0; ; n++ {
+
+	// Only a refused write is retried, because a repeated record would be a second event.
+	refused := func(err error) bool { return errors.Is(err, kv.ErrRefused) }
+	err := pause.Retry(ctx, refused, func() error {
 		last, err := s.Bucket().Get(ctx, bucketkey.Action)
 		if err == nil {
 			_, err = s.Bucket().Put(ctx, kv.Write{Key: bucketkey.Action, Value: r.Encode(), GuardRev: last.Rev, TTL: ttl})
 		}
-		if err == nil {
-			return nil
-		}
-		// Only a refused write is retried, because a repeated record would be a second event.
-		if !errors.Is(err, kv.ErrRefused) || pause.Backoff(ctx, n) != nil {
-			return fmt.Errorf("record the action in the history: %w", err)
-		}
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("record the action in the history: %w", err)
 	}
+	return nil
 }
