@@ -1,5 +1,7 @@
 package embedded
 
+import "github.com/nats-io/nats-server/v2/server"
+
 // IsUp reports whether a member of the cluster is up, as far as s knows.
 func IsUp(s *Server, name string) bool { return isUp(s.current().srv, name) }
 
@@ -8,3 +10,23 @@ func PeerIDs(s *Server) (actual, derived string) { return s.current().srv.Node()
 
 // ReadPeerList returns the IDs of the voters of the Raft group that is stored in dir.
 var ReadPeerList = readPeerList
+
+// The subjects and the format that early elections use.
+var (
+	VoteSubject      = voteSubject
+	VoteRequest      = voteRequest
+	KnowsVoteRequest = knowsVoteRequest
+)
+
+const ReportSubject = reportSubject
+
+// RaftGroupOf returns the name of a stream's Raft group, and the state of its replica on s.
+func RaftGroupOf(s *Server, stream string) (string, server.RaftzGroup) {
+	m := &peerMonitor{srv: s.current().srv}
+	for _, detail := range m.localStreams(server.JSzOptions{RaftGroups: true}) {
+		if detail.Name == stream {
+			return detail.RaftGroup, m.raftGroups()[detail.RaftGroup]
+		}
+	}
+	return "", server.RaftzGroup{}
+}
