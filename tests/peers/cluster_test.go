@@ -6,6 +6,8 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
+	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/embedded"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -42,17 +45,35 @@ func clusterMemberRole(_ context.Context, args []string) (url string, err error)
 	return srv.ClientURL(), nil
 }
 
-// startNATSCluster returns the URLs of a cluster's servers once it can create a replicated stream. The name of each
-// server is its index.
-func startNATSCluster(b *testing.B) (urls []string) {
+// embeddedMemberRole is clusterMemberRole with package embedded, and so with early elections. The
+// servers share the credentials file beside their stores.
+func embeddedMemberRole(ctx context.Context, args []string) (url string, err error) {
+	srv, err := embedded.Start(ctx, embedded.Config{
+		StoreDir: args[0], Name: args[1], Listen: args[2], Routes: strings.Split(strings.ReplaceAll(args[3], "nats://", ""), ","),
+		Credentials: filepath.Join(filepath.Dir(args[0]), "credentials.json"),
+	})
+	if err != nil {
+		return "", err
+	}
+	return srv.ClientURL(), nil
+}
+
+// startNATSCluster returns the processes and the URLs of a cluster's servers once it can create a
+// replicated stream. role is "nats-member" or "embedded-member". The name of each server is its index.
+func startNATSCluster(b *testing.B, role string) (servers []*process, urls []string) {
 	b.Helper()
 	var addrs []string
 	for range clusterSize {
 		addrs = append(addrs, freeAddr(b))
 	}
+	dir := b.TempDir()
 	for i, addr := range addrs {
-		urls = append(urls, startRole(b, "nats-member", b.TempDir(), fmt.Sprint(i), addr, "nats://"+strings.Join(addrs, ",nats://")).readyText)
+		name := strconv.Itoa(i)
+		p := startRole(b, role, filepath.Join(dir, name), name, addr, "nats://"+strings.Join(addrs, ",nats://"))
+		servers = append(servers, p)
+		urls = append(urls, p.readyText)
 	}
+
 	nc := natstest.Must(nats.Connect(urls[0]))(b)
 	defer nc.Close()
 	js, ctx := natstest.Must(jetstream.New(nc))(b), natstest.Within(b, waitTimeout)
@@ -63,15 +84,15 @@ func startNATSCluster(b *testing.B) (urls []string) {
 		return err == nil, nil
 	}))
 	natstest.Check(b, js.DeleteStream(ctx, "ready"))
-	return urls
+	return servers, urls
 }
 
-// startEtcd starts an etcd of one or more members, and returns the first of them and the URLs of all, separated by
-// commas. Each syncs every write, which is etcd's default.
+// startEtcd starts an etcd of one or more members, and returns their processes and their URLs.
+// Each syncs every write, which is etcd's default.
 //
 // etcd grants no lease shorter than 1.5 election timeouts, and the default timeout is 1 s. So the timeout is reduced for
 // leases under 2 s, which does no harm on one machine.
-func startEtcd(b *testing.B, path string, members int, lease time.Duration) (first *process, urls string) {
+func startEtcd(b *testing.B, path string, members int, lease time.Duration) (servers []*process, urls []string) {
 	b.Helper()
 	var clients, peers, cluster []string
 	for i := range members {
@@ -86,14 +107,12 @@ func startEtcd(b *testing.B, path string, members int, lease time.Duration) (fir
 		if lease < 2*time.Second {
 			args = append(args, "--heartbeat-interval", "50", "--election-timeout", "500")
 		}
-		if p := run(b, exec.Command(path, args...)); i == 0 {
-			first = p
-		}
+		servers = append(servers, run(b, exec.Command(path, args...)))
 	}
 	for _, url := range clients {
 		natstest.Check(b, awaitEtcd(natstest.Within(b, waitTimeout), url))
 	}
-	return first, strings.Join(clients, ",")
+	return servers, clients
 }
 
 func freeAddr(b *testing.B) string {

@@ -100,9 +100,12 @@ func startElectionRuns(b *testing.B, lease time.Duration, names ...string) (all 
 			if e.server == "etcd-cluster" {
 				members = clusterSize
 			}
-			c.srv, c.url = startEtcd(b, path, members, lease)
+			servers, urls := startEtcd(b, path, members, lease)
+			c.srv = servers[0]
+			c.url = strings.Join(urls, ",")
 		case "nats-cluster":
-			c.url = strings.Join(startNATSCluster(b), ",")
+			_, urls := startNATSCluster(b, "nats-member")
+			c.url = strings.Join(urls, ",")
 		default:
 			c.srv = startRole(b, e.server, b.TempDir())
 			c.url = c.srv.readyText

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -40,7 +41,7 @@ func startLockServers(b *testing.B, servers int) []string {
 	if servers == 1 {
 		return []string{startRole(b, *lockServer, b.TempDir()).readyText}
 	}
-	urls := startNATSCluster(b)
+	_, urls := startNATSCluster(b, "nats-member")
 	node := natstest.Must(fabric.Join(b.Context(), fabric.Config{Cluster: "locks", URL: urls[0], Replicas: servers}))(b)
 	defer node.Leave(b.Context())
 	info, _, err := inside.Host(node).Session.Bucket().Inspect(b.Context())
@@ -72,9 +73,9 @@ func etcdLockClients(b *testing.B, members, n int) (clients []lockClient) {
 	if err != nil {
 		b.Skipf("no etcd to compare with: %v", err)
 	}
-	_, url := startEtcd(b, path, members, fabric.DefaultLease)
+	_, urls := startEtcd(b, path, members, fabric.DefaultLease)
 	for range n {
-		client := natstest.Must(dialEtcd(context.Background(), url))(b)
+		client := natstest.Must(dialEtcd(context.Background(), strings.Join(urls, ",")))(b)
 		session := natstest.Must(concurrency.NewSession(client, concurrency.WithTTL(int(fabric.DefaultLease.Seconds()))))(b)
 		b.Cleanup(func() { session.Close(); client.Close() })
 		clients = append(clients, func(ctx context.Context, name string) (func(context.Context) error, error) {

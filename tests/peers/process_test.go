@@ -31,12 +31,13 @@ const roleEnv = "PEERS_ROLE"
 // roles maps the name of each role to a function that returns once the role is ready. Its result is printed
 // after "ready".
 var roles = map[string]func(ctx context.Context, args []string) (say string, err error){
-	"nats":          serverRole(true),
-	"nats-unsynced": serverRole(false),
-	"nats-member":   clusterMemberRole,
-	"leader":        leaderRole,
-	"stander":       manyCandidatesRole,
-	"member":        memberRole,
+	"nats":            serverRole(true),
+	"nats-unsynced":   serverRole(false),
+	"nats-member":     clusterMemberRole,
+	"embedded-member": embeddedMemberRole,
+	"leader":          leaderRole,
+	"stander":         manyCandidatesRole,
+	"member":          memberRole,
 }
 
 func TestMain(m *testing.M) {
