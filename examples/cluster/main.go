@@ -84,7 +84,6 @@ func run(ctx context.Context, cfg embedded.Config, httpAddr string) error {
 		Cluster: "shop",
 		Env:     os.Getenv("FABRIC_ENV"),
 		NATS:    []nats.Option{nats.InProcessServer(srv)},
-		Lease:   15 * time.Second, // outlasts an election among the servers
 		Logger:  cfg.Logger,
 		Inbox:   fabric.Inbox{Off: true}, // this program receives no messages
 	})
