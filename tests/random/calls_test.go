@@ -25,6 +25,8 @@ func (r *run) overrun(function string) time.Duration {
 		return r.lease/2 + r.mailboxOverrun()
 	case "Node.Drain":
 		return 2*r.lease + r.mailboxOverrun()
+	case "Term.Transfer":
+		return max(r.lease, 3*time.Second)
 	}
 
 	if len(r.faults) == 0 {
@@ -39,7 +41,7 @@ func (r *run) overrun(function string) time.Duration {
 		return 2500 * time.Millisecond
 	case "Locker.Do":
 		return r.lease
-	case "Election.Lead", "Term.Resign", "Term.Transfer":
+	case "Election.Lead", "Term.Resign":
 		return max(r.lease, 3*time.Second)
 	case "Election.Once", "Election.Each", "Election.RunNow", "Term.Note", "election.Step":
 		return 15*time.Second + max(r.lease, 3*time.Second)

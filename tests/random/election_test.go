@@ -65,7 +65,8 @@ func lead(a *actor, name string) {
 	a.callBlocking(what, func(ctx context.Context, cb *callbacks) error {
 		return a.newElection(cfg).Lead(ctx, func(ctx context.Context, term *election.Term) error {
 			defer cb.enterWork(a, "the function")()
-			defer a.holdTerm(ctx, cfg, term)()
+			stopWork := a.holdTerm(ctx, cfg, term)
+			defer stopWork()
 			if a.patient {
 				// It lets the workers lead too, for as long as they run.
 				select {
@@ -79,7 +80,7 @@ func lead(a *actor, name string) {
 
 			a.mayPanic()
 			if a.chance(30) {
-				useTerm(a.fork(ctx), term)
+				useTerm(a.fork(ctx), term, stopWork)
 			}
 			return a.behave(ctx)
 		})
@@ -102,26 +103,32 @@ func campaign(a *actor) {
 		return
 	}
 
-	defer a.holdTerm(term.Context(), cfg, term)()
+	stopWork := a.holdTerm(term.Context(), cfg, term)
 	a.concurrently(
-		func(a *actor) { a.repeat(func() { useTerm(a, term) }) },
+		func(a *actor) { a.repeat(func() { useTerm(a, term, stopWork) }) },
 		func(a *actor) {
 			a.pause()
+			stopWork()
 			a.call("Term.Resign", term.Resign)
 		},
 	)
-	if term.Valid() {
+	if term.Valid() || whileHeld(term.Context())() {
 		failf("holder after the end: the term of %s is valid after Resign", a.label)
 	}
 }
 
-func useTerm(a *actor, term *election.Term) {
+// useTerm calls stopWork before it ends the term, as Resign and Transfer require.
+func useTerm(a *actor, term *election.Term, stopWork func()) {
 	a.callOneOf(map[string]func(context.Context) error{
 		"Term.Put":     func(ctx context.Context) error { return term.Put(ctx, "key", a.newData()) },
 		"Term.Get":     func(ctx context.Context) error { return errorOf(term.Get(ctx, "key")) },
 		"Term.Confirm": term.Confirm,
-		"Term.Resign":  term.Resign,
+		"Term.Resign": func(ctx context.Context) error {
+			stopWork()
+			return term.Resign(ctx)
+		},
 		"Term.Transfer": func(ctx context.Context) error {
+			stopWork()
 			return errorOf(term.Transfer(ctx, pick(a.dice, "", pick(a.dice, pids...))))
 		},
 		"Term.Fail": func(context.Context) error {
