@@ -100,7 +100,7 @@ func (a *actor) pause() {
 // stay waits for a time in which a member of a group often gets work.
 func (a *actor) stay() {
 	if a.chance(80) {
-		sleep(a.ctx, a.between(30*time.Millisecond, time.Second))
+		sleep(a.ctx, a.between(50*time.Millisecond, 700*time.Millisecond))
 	}
 }
 
@@ -111,7 +111,7 @@ func (a *actor) takeTurn(membership *sync.Mutex, f func()) {
 	case membership.TryLock():
 		defer membership.Unlock()
 		f()
-	case a.patient || a.chance(3):
+	case a.patient || a.chance(1):
 		f()
 	default:
 		sleep(a.ctx, 100*time.Millisecond)

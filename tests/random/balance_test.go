@@ -57,12 +57,12 @@ func (a *actor) newMember() (*member, balance.Config) {
 	m.owner = "the group"
 	cfg := balance.Config{
 		Group: groupName, Mode: r.groupMode, Layout: r.groupLayout, Partitions: r.groupPartitions, Rejoin: r.groupRejoin,
-		Settle: min(r.tempo, balance.DefaultSettle), MoveBudget: -1, Probation: time.Second,
+		MoveBudget: r.groupMoveBudget, Probation: time.Second,
 		OnAssign: m.onAssign, OnRevoke: m.onRevoke, OnChange: m.onChange,
 	}
 	if !a.patient {
 		cfg.Workers = 1 + a.below(2)
-		cfg.NotReady = a.chance(40)
+		cfg.NotReady = a.chance(50)
 	}
 	if cfg.Partitions > 0 {
 		cfg.OnRequest = a.echo(&m.callbacks)
@@ -146,7 +146,7 @@ func (m *member) checkEnd() {
 
 // joinGroup often joins again at once, so that the leave and the join fall into one view.
 func joinGroup(a *actor) {
-	for again := true; again; again = a.ctx.Err() == nil && a.chance(50) {
+	for again := true; again; again = a.ctx.Err() == nil && a.chance(70) {
 		m, cfg := a.newMember()
 		if m.join(cfg) != nil {
 			return
@@ -169,7 +169,7 @@ func runTasks(a *actor) {
 		cfg.OnAssign, cfg.OnRevoke, cfg.OnChange = nil, nil, nil
 	}
 
-	ctx, cancel := context.WithTimeout(a.ctx, a.between(time.Millisecond, 2*a.run.lease))
+	ctx, cancel := context.WithTimeout(a.ctx, a.between(5*time.Millisecond, a.run.lease))
 	defer cancel()
 	tasksPanic := a.chance(10)
 	var started atomic.Bool

@@ -96,7 +96,7 @@ func (a *actor) handleStream(c *consume.Consumer, cb *callbacks) {
 	ctx, cancel := context.WithCancel(a.ctx)
 	defer cancel()
 	if !a.patient {
-		a.pause() // a program may open its database first
+		pick(a.dice, a.pause, a.stay)() // a program may open its database first
 		defer time.AfterFunc(a.between(50*time.Millisecond, a.run.lease), cancel).Stop()
 	}
 

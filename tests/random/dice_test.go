@@ -13,7 +13,7 @@ type dice struct {
 	source *rand.Rand
 }
 
-func newDice(seed uint64) *dice { return &dice{source: rand.New(rand.NewPCG(seed, 0))} }
+func newDice(seed uint64) *dice { return &dice{source: rand.New(rand.NewPCG(seed, seed))} }
 
 // split returns dice for another goroutine, whose choices do not change those of d.
 func (d *dice) split() *dice { return newDice(uint64(d.below(math.MaxInt32))) }

@@ -55,6 +55,7 @@ type plan struct {
 	groupMode           balance.Mode
 	groupLayout         balance.Layout
 	groupPartitions     int
+	groupMoveBudget     int
 	groupRejoin         time.Duration
 	consumerOutput      bool
 	consumerPartitioned bool
@@ -72,11 +73,12 @@ func newPlan(seed uint64) plan {
 		services:            pick(d, 0, 0, 1, 1, 2),
 		names:               pick(d, 1, 2, 3),
 		groupMode:           pick(d, balance.Default, balance.StrictIndex, balance.StrictIndex, balance.StrictEpoch),
+		groupMoveBudget:     pick(d, 0, 0, -1),
 		groupRejoin:         pick(d, 0, 0, 500*time.Millisecond),
 		consumerOutput:      d.chance(30),
 		consumerPartitioned: d.chance(90), // otherwise there are 64 partitions, which take longer
 	}
-	if d.chance(60) {
+	if d.chance(70) {
 		p.groupPartitions = 6
 	} else {
 		p.groupLayout = pick(d, balance.Contiguous, balance.Sticky)
@@ -124,7 +126,7 @@ func (p plan) String() string {
 		faults = append(faults, f.name)
 	}
 	return fmt.Sprintf("operations %q, faults %q, lease %v, tempo %v, latency %v, %d%% slow points, %d services, "+
-		"%d names, group mode %d, layout %d, %d partitions, rejoin %v, consumer output %t, partitioned stream %t",
+		"%d names, group mode %d, layout %d, %d partitions, move budget %d, rejoin %v, consumer output %t, partitioned stream %t",
 		slices.Compact(operations), faults, p.lease, p.tempo, p.latency, p.slowPercent, p.services,
-		p.names, p.groupMode, p.groupLayout, p.groupPartitions, p.groupRejoin, p.consumerOutput, p.consumerPartitioned)
+		p.names, p.groupMode, p.groupLayout, p.groupPartitions, p.groupMoveBudget, p.groupRejoin, p.consumerOutput, p.consumerPartitioned)
 }
