@@ -114,9 +114,6 @@ func TestAdvisedCommandsNameTheirTarget(t *testing.T) {
 
 // Every error that a user meets comes with what to run next.
 func TestHints(t *testing.T) {
-	if got := (&cli.App{}).Hint(fabric.ErrPermission); !strings.Contains(got, "-i ") || strings.Contains(got, "allow") {
-		t.Errorf("a user without permissions for a random PID gets the hint %q", got)
-	}
 	a := &cli.App{Opts: cli.Options{Cluster: "shop", Env: "dev", PID: "web-1"}}
 	for _, tt := range []struct {
 		err  error

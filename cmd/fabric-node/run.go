@@ -81,6 +81,7 @@ func runMember(ctx context.Context, a *cli.App, f *runFlags, fs *pflag.FlagSet) 
 	cfg := a.Config(ep, false)
 	cfg.Meta = f.meta
 	cfg.Mailbox.On = f.mailbox
+	a.Names.Receiver = cfg.PID
 	cfg.Micro = f.micro
 	return errors.Join(runAsMember(ctx, a, cfg, f), stopServer())
 }

@@ -14,7 +14,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/errdefs"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -128,7 +130,8 @@ func (r *Receiver) storeDead(d *deadLetter) bool {
 		}
 		said := "dead letter not stored yet"
 		if errors.Is(err, errdefs.ErrMailboxFull) {
-			said = "the stream of dead letters is full; see fabric-node mail list, then use mail retry or mail purge"
+			cluster, env, _ := kv.SpaceOf(kv.StreamOf(r.Store.cfg.Name))
+			said = "the stream of dead letters is full; make space with mail retry or mail purge, and see: " + advice.For(cluster, env).Command("mail list")
 		}
 		r.Logger.Warn(said, "pid", r.PID, "from", d.from, "reason", d.reason, "err", err)
 		if pause.For(r.ctx, min(time.Second<<min(try, 6), time.Minute)) != nil {

@@ -109,11 +109,11 @@ func askLeader(ctx context.Context, a *cli.App, name string, ask func(*election.
 		switch {
 		case errors.Is(err, election.ErrNoLeader):
 			return noLeaderError(ctx, a, node, name)
-		case errors.Is(err, context.DeadlineExceeded):
+		case a.IsPlainTimeout(err):
 			return &exit.Error{
 				Code: exit.Timeout,
 				Err:  fmt.Errorf("the leader of %s has not stepped down within %v; the request is not withdrawn, so it may still do so", name, timeout),
-				Hint: "use a longer --timeout next time; to see the outcome: " + show,
+				Hint: "see the outcome: " + show + "; if the leader stays, see what is wrong: " + a.Command("doctor"),
 			}
 		case err != nil:
 			return err

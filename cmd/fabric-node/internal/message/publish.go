@@ -29,6 +29,7 @@ Without DATA the message is empty, and - reads it from stdin.`,
 			if err := cli.CheckNames("topic", args[0]); err != nil {
 				return err
 			}
+			a.Names.Topic = data.topic
 			return send(ctx, a, &data, args[1:], "")
 		}),
 	}

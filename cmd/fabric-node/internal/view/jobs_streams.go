@@ -6,7 +6,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jedib0t/go-pretty/v6/text"
+
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
+	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -145,7 +148,7 @@ func activeElections(f *status.Fabric) []status.Election {
 }
 
 // workloadLines returns top's line for each consumer group, limit and job, up to most lines.
-func workloadLines(f *status.Fabric, width, most int) (lines []string) {
+func workloadLines(f *status.Fabric, target advice.Target, width, most int) (lines []string) {
 	add := func(name, format string, args ...any) {
 		lines = append(lines, pad(name, 16)+" "+strings.TrimRight(pad(fmt.Sprintf(format, args...), width-17), " "))
 	}
@@ -166,7 +169,7 @@ func workloadLines(f *status.Fabric, width, most int) (lines []string) {
 		add(j.Name, "%s  %s", last, nextRunText(f, j))
 	}
 	if len(lines) > most && most > 0 {
-		return append(lines[:most-1], styled(styleFaint, fmt.Sprintf("and %d more: fabric-node status", len(lines)-most+1)))
+		return append(lines[:most-1], styled(styleFaint, text.Snip(fmt.Sprintf("and %d more: %s", len(lines)-most+1, target.Command("status")), width, "…")))
 	}
 	return lines[:min(len(lines), most)]
 }
