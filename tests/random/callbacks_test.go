@@ -55,6 +55,13 @@ func (c *callbacks) end(a *actor) {
 	c.ended = true
 }
 
+// hasRun reports whether a callback has returned, so that its error may be that of the call.
+func (c *callbacks) hasRun() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return !c.lastReturn.IsZero()
+}
+
 // idleTime returns for how long no callback has run.
 func (c *callbacks) idleTime() time.Duration {
 	c.mu.Lock()

@@ -8,10 +8,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/nats-io/nats.go"
-
-	"github.com/natsfabric/natsfabric/fabric"
 )
 
 // promptly is how soon a call returns after its context has ended, and its callbacks have returned.
@@ -110,20 +106,9 @@ func (a *actor) callUntil(ctx context.Context, cb *callbacks, what string, f fun
 			err = errPanic
 		}
 		a.logf("%s returns %v", what, err)
-		a.checkError(what, err)
+		a.checkError(ctx, cb, what, err)
 	}()
 	return f(ctx)
-}
-
-// checkError fails if a program could not tell from err that its node has left.
-func (a *actor) checkError(what string, err error) {
-	endsNode := what == "Node.Leave" || what == "Node.Drain"
-	if endsNode || !errors.Is(err, nats.ErrConnectionClosed) || errors.Is(err, fabric.ErrClosed) {
-		return
-	}
-	if a.node != nil && context.Cause(a.node.Context()) == fabric.ErrClosed {
-		failf("wrong error: that of %s does not match fabric.ErrClosed, but the node of %s has left: %v", what, a.label, err)
-	}
 }
 
 // awaitReturn fails if a call whose context has ended does not return in time.

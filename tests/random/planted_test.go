@@ -45,6 +45,13 @@ func plantedBugs() map[string]plantedBug {
 			a.endNode("Node.Leave", a.node.Leave)
 			a.call("Planted.Read", func(context.Context) error { return nats.ErrConnectionClosed })
 		}, "wrong error"},
+		"cancellation of an internal context": {func(a *actor) {
+			a.patient = true
+			a.call("Planted.Read", func(context.Context) error { return context.Canceled })
+		}, "wrong error"},
+		"lease that is lost without a fault": {func(a *actor) {
+			a.call("Planted.Read", func(context.Context) error { return election.ErrLost })
+		}, "wrong error"},
 		"callback after the return": {func(a *actor) {
 			a.callBlocking("Planted.Handle", func(_ context.Context, cb *callbacks) error {
 				time.AfterFunc(time.Millisecond, func() { cb.enter(a, "the handler")() })
