@@ -207,7 +207,10 @@ func writeStream(a *actor) {
 		if err == nil {
 			_, err = out.Write(data)
 		}
-		return errors.Join(err, pick(a.dice, out.Close, out.Close, out.Abort)())
+		if err != nil || a.chance(30) {
+			return errors.Join(err, out.Abort())
+		}
+		return out.Close()
 	})
 }
 
