@@ -145,7 +145,9 @@ func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 // is logged and stored as the term's failure: see [Term.Fail]. This node is no longer a candidate then, so
 // either call Lead again or end the process.
 //
-// If ctx is done first, Lead returns its cause. If the node is closed, Lead returns the reason.
+// If ctx is done first, Lead returns its cause. If the node is closed, Lead returns the reason. It waits up to a
+// lease for the release, even after ctx has ended, unless NATS is unreachable then. If it stops waiting, the
+// node releases the claim in the background.
 func (e *Election) Lead(ctx context.Context, f func(context.Context, *Term) error) error {
 	return e.leadWithPolicy(ctx, lease.Policy{}, func(ctx context.Context, t *Term) error {
 		err := f(ctx, t)
@@ -204,13 +206,7 @@ func (e *Election) leadOneTerm(ctx context.Context, t *Term, f func(context.Cont
 	cause := context.Cause(t.Context())
 	held := ctx.Err() == nil && cause == nil && (e.cfg.HoldOnSuspend || t.Valid())
 	asked, to := t.handoverRequest()
-	// The work has stopped, so release the claim even if ctx is done. After one lease it would expire
-	// anyway.
-	release, cancelRelease := context.WithTimeout(context.WithoutCancel(ctx), e.node.Lease())
-	defer cancelRelease()
-	if releaseErr := t.Resign(release); releaseErr != nil {
-		e.cfg.Logger.Warn("cannot release the leadership, so the next leader must wait for the lease to expire", "election", e.cfg.Name, "err", releaseErr)
-	}
+	t.resignAfterWork(ctx)
 	switch {
 	case held:
 		return true, err
@@ -224,6 +220,20 @@ func (e *Election) leadOneTerm(ctx context.Context, t *Term, f func(context.Cont
 		e.awaitCooldown(ctx)
 	}
 	return false, nil
+}
+
+// resignAfterWork releases the claim even if ctx is done, because the work has stopped. It waits for at
+// most a lease, after which the claim would expire anyway, and not once ctx is done and NATS is
+// unreachable. The release then continues in the background.
+func (t *Term) resignAfterWork(ctx context.Context) {
+	ctx, stop := t.e.host.Outage.ExtendWhileConnected(ctx)
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, t.e.node.Lease())
+	defer cancel()
+
+	if err := t.Resign(ctx); err != nil {
+		t.e.cfg.Logger.Warn("cannot release the leadership, so the next leader may have to wait for the lease to expire", "election", t.e.cfg.Name, "err", err)
+	}
 }
 
 // errPanicked is the failure of a term whose function did not return.
