@@ -3,11 +3,7 @@ package tests
 import (
 	"context"
 	"errors"
-	"go/ast"
-	"go/types"
 	"log/slog"
-	"maps"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,7 +12,6 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/natstest/checkout"
 	"github.com/natsfabric/natsfabric/lock"
 )
 
@@ -196,42 +191,11 @@ var outageExemptions = map[string]string{
 
 func TestOutageContractIsComplete(t *testing.T) {
 	natstest.Gate(t)
-	rows := map[string]bool{}
+	var rows []string
 	for _, row := range outageRows {
-		name, _, _ := strings.Cut(row.name, " ")
-		rows[name] = true
+		rows = append(rows, row.name)
 	}
-
-	exempt := "cmd examples tests " + strings.Join(slices.Collect(maps.Keys(outageExemptions)), " ")
-	for _, f := range checkout.GoFiles(t) {
-		if f.Test() || strings.Contains(f.Dir(), "internal") || checkout.IsUnderAny(exempt, f.Dir()) {
-			continue
-		}
-		for _, decl := range f.AST.Decls {
-			name, ok := publicCallWithContext(decl)
-			name = f.Dir() + "." + name
-			if ok && !rows[name] && !checkout.IsUnderAny(exempt, name) {
-				t.Errorf("%s takes a context, and has no row in outageRows", name)
-			}
-			delete(rows, name)
-		}
-	}
-	for name := range rows {
-		t.Errorf("outageRows has a row for %s, which is no public call with a context", name)
-	}
-}
-
-// publicCallWithContext returns the name of an exported function or method that takes a context.
-func publicCallWithContext(decl ast.Decl) (name string, ok bool) {
-	f, ok := decl.(*ast.FuncDecl)
-	if !ok || !f.Name.IsExported() || f.Type.Params.NumFields() == 0 || types.ExprString(f.Type.Params.List[0].Type) != "context.Context" {
-		return "", false
-	}
-	if f.Recv == nil {
-		return f.Name.Name, true
-	}
-	receiver := strings.TrimPrefix(types.ExprString(f.Recv.List[0].Type), "*")
-	return receiver + "." + f.Name.Name, ast.IsExported(receiver)
+	checkTableIsComplete(t, publicFuncs(t), "outageRows", rows, outageExemptions, func(f publicFunc) bool { return f.takesContext() && !f.isField })
 }
 
 func TestDoWaitsForReleaseOnlyWhileConnected(t *testing.T) {

@@ -229,7 +229,9 @@ var outageRows = []struct {
 	}},
 	{"lock.Locker.Acquire", readCall, func(c *outageCell) error { return errorOf(workLocker(c.a).Acquire(c.begin(), "work")) }},
 	{"lock.Locker.TryAcquire", readCall, func(c *outageCell) error { return errorOf(workLocker(c.a).TryAcquire(c.begin(), "work")) }},
-	{"lock.Locker.Do", readCall, func(c *outageCell) error { return runDo(c.begin(), c.a, noWork) }},
+	{"lock.Locker.Do", readCall, func(c *outageCell) error {
+		return workLocker(c.a).Do(c.begin(), "work", func(context.Context, *lock.Lock) error { return nil })
+	}},
 	{"lock.Lock.Release", backgroundCall, func(c *outageCell) error {
 		return must(workLocker(c.a).Acquire(c.t.Context(), "work")).Release(c.begin())
 	}},
@@ -258,7 +260,8 @@ var outageRows = []struct {
 	{"balance.Group.Put", writeCall, func(c *outageCell) error { return c.group(c.a).Put(c.begin(), 0, "k", nil) }},
 	{"balance.Group.PutWithToken", writeCall, func(c *outageCell) error {
 		g := c.group(c.a)
-		return g.PutWithToken(c.begin(), 0, must(g.Token(0)), "k", nil)
+		token := must(g.Token(0))
+		return g.PutWithToken(c.begin(), 0, token, "k", nil)
 	}},
 
 	{"consume.Join", callContract{disconnected, disconnected, cannotDial, succeeds}, func(c *outageCell) error {
