@@ -86,7 +86,7 @@ func (s *viewSnapshot) yieldChanges(next *viewSnapshot, incomplete map[fabric.PI
 		if step.Kind == roster.Departed {
 			of = s
 		}
-		c := of.withPlacement(inside.Change[fabric.Change](step, next.view.Epoch))
+		c := of.withPlacement(fabric.ChangeOf(step, next.view.Epoch)) //nolint:staticcheck // deprecated only for programs
 		if step.Kind != roster.Departed && c.Member.Workers < placement.Workers(step.Member) {
 			incomplete[c.Member.PID] = true
 		} else {
