@@ -290,7 +290,9 @@ func TestDroppedRequestsAreResentAfterAnElection(t *testing.T) {
 		} {
 			done[name] = natstest.Go(func() error {
 				for {
-					if err := request(); !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, kv.ErrUnknown) {
+					err := request()
+					timedOut := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, kv.ErrUnknown)
+					if !timedOut || t.Context().Err() != nil {
 						return err
 					}
 				}
