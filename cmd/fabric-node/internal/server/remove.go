@@ -71,7 +71,7 @@ func remove(ctx context.Context, a *cli.App, name, credentials string, force boo
 			Hint: "retry when a majority of the servers is running; if it is permanently lost, see: fabric-node server migrate --help"}
 	}
 	if refused, ok := errors.AsType[*jetstream.APIError](err); ok && refused.ErrorCode == jetstream.ErrorCode(natsserver.JSClusterServerNotMemberErr) {
-		return withHint(err, "see the names of the servers that are down: "+a.Command("doctor --credentials %s", credentials))
+		return withHint(err, "see the names of the servers that are down: "+doctorCommand(ctx, a, credentials))
 	}
 	if err != nil {
 		return err
@@ -82,6 +82,18 @@ func remove(ctx context.Context, a *cli.App, name, credentials string, force boo
 		return err
 	}
 	return a.Object(map[string]string{"removed": name})
+}
+
+// doctorCommand returns the command that checks the voters. server remove needs no fabric, so that of
+// this invocation may be a default that does not exist.
+func doctorCommand(ctx context.Context, a *cli.App, credentials string) string {
+	target := a.Target()
+	for i, f := range a.ListFabrics(ctx) {
+		if i == 0 || f.Cluster == a.Opts.Cluster && f.Env == a.Opts.Env {
+			target.Cluster, target.Env = f.Cluster, f.Env
+		}
+	}
+	return target.Command("doctor --credentials %s", credentials)
 }
 
 func connectAsSystemUser(a *cli.App, credentials string) (*nats.Conn, error) {
