@@ -32,6 +32,7 @@ type simServer struct {
 	nextTick time.Duration
 	down     bool
 	paused   bool
+	starved  bool           // half of its ticks are late
 	inbox    [][]simMessage // by sender
 	received []int64        // by sender
 }
@@ -110,7 +111,6 @@ func (s *simulation) run(d time.Duration) {
 			}
 			// The tick comes first, because a server that resumes may not have read anything yet.
 			if s.now >= srv.nextTick {
-				srv.nextTick = s.now + detector.TickInterval
 				s.tick(i)
 			}
 			s.deliver(i)
@@ -154,14 +154,20 @@ func (s *simulation) tick(i int) {
 		}
 	}
 
-	v := srv.detector.Tick(routes)
+	delay := s.now - srv.nextTick
+	if srv.starved {
+		delay += s.between(0, 10*time.Millisecond)
+	}
+	srv.nextTick = s.now + detector.TickInterval
+
+	v := srv.detector.Tick(delay, routes)
 	s.verdicts = append(s.verdicts, timedVerdict{Verdict: v, at: s.now, server: i})
 	for j, peer := range s.servers {
 		if slices.Contains(v.Ping, peer.id()) {
 			s.send(i, j, simMessage{ping: true})
 		}
 		if len(v.Missing) > 0 {
-			s.send(i, j, simMessage{report: &detector.Report{From: srv.name, Missing: v.Missing}})
+			s.send(i, j, simMessage{report: &detector.Report{From: srv.name, Missing: v.Missing, Starved: v.Starved}})
 		}
 	}
 }
