@@ -77,6 +77,7 @@ func TestWhoStartsProcesses(t *testing.T) {
 		case strings.HasPrefix(path, "cmd/fabric-node/internal/process/child"):
 		case path == "cmd/fabric-node/internal/process/keeper_unix.go": // this program, with only a random mark as its argument
 		case path == "fabric/login/reference.go": // a context's references to secrets, not these
+		case path == "tests/random/withdelays/main.go": // go list and go test
 		default:
 			t.Errorf("%s starts processes: see that no secret is on their command line", path)
 		}

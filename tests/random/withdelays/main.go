@@ -1,5 +1,6 @@
-// Withdelays runs go test on a copy of the library that has delay points, and passes its arguments
-// on. The copy is an overlay, so the source does not change, and stack traces keep their lines.
+// Command withdelays passes its arguments to go test, which it runs on a copy of the library that
+// has delay points. The copy is an overlay, so the source does not change, and stack traces keep
+// their lines.
 //
 //	go run ./tests/random/withdelays ./tests/random -v -seeds 1-100
 //
