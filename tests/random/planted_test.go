@@ -39,7 +39,7 @@ func plantedBugs() map[string]plantedBug {
 		}, "falling token"},
 		"work that outlives its node": {func(a *actor) { a.hold(a.name, 0, always) }, "holder after the end"},
 		"call that ignores its context": {func(a *actor) {
-			a.call("Node.Receive", func(context.Context) error { return errorOf(a.node.Receive(a.run.t.Context())) })
+			a.call("Node.Receive", func(context.Context) error { return errorOf(a.node.Receive(a.ctx)) })
 		}, "late return"},
 		"closed connection of a node that has left": {func(a *actor) {
 			a.endNode("Node.Leave", a.node.Leave)
@@ -98,7 +98,7 @@ func plantedBugs() map[string]plantedBug {
 func plantedPlan(name string) plan {
 	do := func(a *actor) {
 		if _, done := a.received.LoadOrStore(name, true); !done {
-			plantedBugs()[name].do(a)
+			plantedBugs()[name].do(a.fork(a.run.t.Context())) // which does not end with the workers
 		}
 		a.countCall()
 	}
