@@ -238,9 +238,20 @@ func (m *Member) Error() chan bool { return m.errs }
 // ServerStopped returns a channel that gets one value when the server is closed.
 func (m *Member) ServerStopped() chan bool { return m.stopped }
 
-// PartitionArray says for each pid, beginning with 0, whether there is a link to that server.
+// maxArrayPid limits the size of PartitionArray, because other processes choose their own pids.
+const maxArrayPid = 1 << 24
+
+// PartitionArray says for each pid, beginning with 0, whether there is a link to that server. It ignores
+// pids above 16,777,216.
 func (m *Member) PartitionArray() []bool {
-	all := make([]bool, slices.Max(append(m.Peers(), m.pid))+1)
+	highest := 0
+	for _, pid := range append(m.Peers(), m.pid) {
+		if pid <= maxArrayPid {
+			highest = max(highest, pid)
+		}
+	}
+
+	all := make([]bool, highest+1)
 	for pid := range all {
 		all[pid] = !m.links.isCut(pid)
 	}

@@ -125,3 +125,17 @@ func TestRandomTimer(t *testing.T) {
 		<-Raft.RandomTimer(0)
 	})
 }
+
+// Any process may join the fabric under a PID that is a large number.
+func TestPartitionArrayIgnoresHugePIDs(t *testing.T) {
+	t.Parallel()
+	url := natstest.Start(t).URL()
+	other := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "4611686018427387904", URL: url}))(t)
+	defer other.Leave(t.Context())
+	m := natstest.Must(Raft.Open(t.Context(), fabric.Config{Cluster: "c", PID: "2", URL: url}, Raft.Config{}))(t)
+	defer m.Close(t.Context())
+
+	if got := m.PartitionArray(); len(got) != 3 {
+		t.Errorf("PartitionArray has %d elements, want 3", len(got))
+	}
+}
