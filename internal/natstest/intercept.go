@@ -1,12 +1,15 @@
 package natstest
 
-import "github.com/nats-io/nats.go"
+import (
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nuid"
+)
 
 // Intercept replies to each request on subject in place of the server, until stop is called. subject may
 // end with a wildcard. If answer returns nil, the request gets no reply.
 func (s *Server) Intercept(subject string, answer func(request []byte) []byte) (stop func()) {
 	s.t.Helper()
-	const instead = "natstest.intercept"
+	instead := "natstest.intercept." + nuid.Next() // so that another call does not get these requests
 	s.mu.Lock()
 	acc := s.srv.GlobalAccount()
 	s.mu.Unlock()
