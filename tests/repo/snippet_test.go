@@ -17,9 +17,6 @@ import (
 func TestSnippetsDropNoError(t *testing.T) {
 	imports := regexp.MustCompile(`(?m)^import .*\n`)
 	for _, path := range checkout.Documents(t) {
-		if path == "docs/balancing.md" { // its fragment for OnRequest does not check the error of Join yet
-			continue
-		}
 		for _, b := range checkout.Blocks(checkout.Read(t, path)) {
 			if quoted, _ := b.Excerpt(); b.Lang != "go" || b.FileName() != "" || quoted != "" {
 				continue
