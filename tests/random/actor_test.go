@@ -104,8 +104,8 @@ func (a *actor) stay() {
 	}
 }
 
-// takeTurn calls f while it holds the mutex. If that is taken, it seldom calls f, because the node is
-// in the group already and would only be refused.
+// takeTurn calls f while it holds the mutex. If that is taken, it seldom calls f, because the node
+// is in the group already and would only be refused.
 func (a *actor) takeTurn(membership *sync.Mutex, f func()) {
 	switch {
 	case membership.TryLock():

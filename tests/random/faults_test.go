@@ -91,11 +91,11 @@ func leaveInOutage(h *host, a *actor) {
 	)
 }
 
-// crash cuts the node off permanently. Goroutines cannot be killed, so it also makes the node leave.
+// crash cuts the node off permanently. Goroutines cannot be killed, so the node also leaves.
 func crash(h *host, a *actor) {
 	a.link.Sever()
-	undertaker := a.fork(a.ctx)
-	a.run.ending.Go(func() { undertaker.endNode("Node.Leave", a.node.Leave) })
+	background := a.fork(a.ctx)
+	a.run.ending.Go(func() { background.endNode("Node.Leave", a.node.Leave) })
 	a.pause()
 	h.startProcess()
 }
