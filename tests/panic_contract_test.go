@@ -117,10 +117,10 @@ func (p *panicCall) inCaller() {
 
 func (p *panicCall) firstChange(balance.Share) { p.inCaller() }
 
-// handler is slow, so that each worker gets a message.
+// handler is slow, so that each worker has taken a message before the panic cancels it.
 func (p *panicCall) handler(context.Context, *fabric.Message) ([]byte, error) {
-	p.inCaller()
 	time.Sleep(10 * time.Millisecond)
+	p.inCaller()
 	return nil, nil
 }
 
