@@ -53,22 +53,23 @@ func TestLossOfAnEmbeddedServer(t *testing.T) {
 
 			// Whatever is still held after more than a lease has been renewed since the fault.
 			natstest.Check(t, pause.For(t.Context(), fabric.DefaultLease+time.Second))
+			var ended []string
 			for what, ctx := range held {
 				if ctx.Err() != nil {
-					t.Errorf("%s has ended: %v", what, context.Cause(ctx))
+					ended = append(ended, fmt.Sprintf("%s has ended: %v", what, context.Cause(ctx)))
 				}
 			}
 
-			var logs string
+			var log []string
 			for _, h := range c.hosts {
 				h.process.kill()
-				logs += h.process.stderr()
+				log = slices.AppendSeq(log, strings.Lines(h.process.stderr()))
 			}
 			namesVictim := func(line string) bool {
 				return strings.Contains(line, "starting early elections") && strings.Contains(line, victim.name)
 			}
-			if !slices.ContainsFunc(strings.Split(logs, "\n"), namesVictim) {
-				t.Errorf("no server has logged an early election for %s:\n%s", victim.name, logs)
+			if len(ended) > 0 || !slices.ContainsFunc(log, namesVictim) {
+				t.Errorf("lost %q, want nothing lost and an early election for %s:\n%s", ended, victim.name, strings.Join(log, ""))
 			}
 		})
 	}
