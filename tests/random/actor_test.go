@@ -104,6 +104,22 @@ func (a *actor) stay() {
 	}
 }
 
+// seldom keeps a quick operation from using up the plan's calls before the members get work.
+func seldom(do func(*actor)) func(*actor) {
+	return func(a *actor) {
+		if sleep(a.ctx, a.between(200*time.Millisecond, time.Second)) {
+			do(a)
+		}
+	}
+}
+
+// joiner returns an actor that is often patient, because joining a group outlasts most contexts.
+func (a *actor) joiner() *actor {
+	joiner := a.fork(a.ctx)
+	joiner.patient = a.patient || a.chance(60)
+	return joiner
+}
+
 // takeTurn calls f while it holds the mutex. If that is taken, it seldom calls f, because the node
 // is in the group already and would only be refused.
 func (a *actor) takeTurn(membership *sync.Mutex, f func()) {

@@ -20,9 +20,9 @@ func groups() *feature {
 		calls: 130,
 		operations: []operation{
 			{name: "join group", do: func(a *actor) { a.takeTurn(&a.inGroup, func() { pick(a.dice, joinGroup, joinGroup, runTasks)(a) }) }},
-			{name: "observe group", do: observeGroup},
-			{name: "evict", do: evictMember, nestable: true},
-			{name: "delete group", do: deleteGroup},
+			{name: "observe group", do: seldom(observeGroup)},
+			{name: "evict", do: seldom(evictMember), nestable: true},
+			{name: "delete group", do: seldom(deleteGroup)},
 		},
 		serve:     func(a *actor) { a.takeTurn(&a.inGroup, func() { serveGroup(a) }) },
 		converged: everyIndexHasAnOwner,
@@ -121,7 +121,7 @@ func (m *member) onRevoke(ctx context.Context, indices []int) {
 
 func (m *member) join(cfg balance.Config) error {
 	what := fmt.Sprintf("balance.Join (not ready: %t)", cfg.NotReady)
-	return m.callWith(&m.callbacks, what, func(ctx context.Context) (err error) {
+	return m.joiner().callWith(&m.callbacks, what, func(ctx context.Context) (err error) {
 		m.group, err = balance.Join(ctx, m.node, cfg)
 		return err
 	})

@@ -15,12 +15,12 @@ var errInterrupted = errors.New("the context of Handle has ended")
 func consumers() *feature {
 	return &feature{
 		name:  "consumers",
-		calls: 55,
+		calls: 45,
 		operations: []operation{
 			{name: "consume", do: consumeStream},
-			{name: "skip or retry", do: skipOrRetry, nestable: true},
-			{name: "read lag", do: readLag, nestable: true},
-			{name: "replay", do: replay},
+			{name: "skip or retry", do: seldom(skipOrRetry), nestable: true},
+			{name: "read lag", do: seldom(readLag), nestable: true},
+			{name: "replay", do: seldom(replay)},
 		},
 		setUp:     func(r *run) { r.stream.create(r) },
 		serve:     func(a *actor) { a.takeTurn(&a.inConsumerGroup, a.runConsumer) },
@@ -67,7 +67,7 @@ func (a *actor) runConsumer() {
 	}
 
 	var c *consume.Consumer
-	err := a.call("consume.Join", func(ctx context.Context) (err error) {
+	err := a.joiner().call("consume.Join", func(ctx context.Context) (err error) {
 		c, err = consume.Join(ctx, a.node, cfg)
 		return err
 	})
@@ -110,12 +110,12 @@ func (a *actor) handleStream(c *consume.Consumer, cb *callbacks) {
 			}
 
 			err := a.behave(ctx)
-			if !a.patient && a.chance(10) {
+			if !a.patient && a.chance(15) {
 				cancel() // as a program does whose own output has failed
 			}
 			switch {
 			case handleCtx.Err() != nil && a.chance(70):
-				return errInterrupted
+				return errors.Join(errInterrupted, pick(a.dice, nil, consume.ErrPermanent))
 			case err == nil:
 				a.run.stream.markHandled(m.Sequence)
 			case a.chance(10):
