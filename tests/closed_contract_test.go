@@ -83,6 +83,9 @@ func TestClosedContract(t *testing.T) {
 			natstest.RunBubble(t, row.name+"/leaves before the reply", func(t *testing.T, s *natstest.Server) {
 				c := newOutageCell(t, s, (*outageCell).leavesBeforeReply)
 				err := row.call(c)
+				if ended := endedWhileLeaving[row.name]; ended != nil { // it may return before the node has closed
+					err = unless(ended, err)
+				}
 				c.checkEndsWithNode(unless(fabric.ErrClosed, err), nil) // some calls need no reply
 			})
 		}
