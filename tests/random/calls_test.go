@@ -67,9 +67,9 @@ func (a *actor) callWith(cb *callbacks, what string, f func(context.Context) err
 }
 
 // callOneOf makes one of the calls, which are given by name.
-func (a *actor) callOneOf(calls map[string]func(context.Context) error) error {
+func (a *actor) callOneOf(calls map[string]func(context.Context) error) {
 	what := pick(a.dice, slices.Sorted(maps.Keys(calls))...)
-	return a.call(what, calls[what])
+	a.call(what, calls[what])
 }
 
 // callBlocking is for a function that calls back until its context ends, and never after it has

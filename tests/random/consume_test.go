@@ -103,7 +103,7 @@ func (a *actor) handleStream(c *consume.Consumer, cb *callbacks) {
 	a.callUntil(ctx, cb, "Consumer.Handle", func(handleCtx context.Context) error {
 		return c.Handle(handleCtx, func(ctx context.Context, m *consume.Message) error {
 			defer cb.enterWork(a, fmt.Sprintf("the handler (message %d, attempt %d)", m.Sequence, m.Attempt))()
-			defer a.hold("key "+m.Key, m.Token, a.run.stream.untilReplay(whileHeld(ctx)))()
+			defer a.hold("key "+m.Key, m.Token, whileHeld(ctx))()
 			a.run.stream.checkOrder(a, m)
 			if a.run.consumerOutput {
 				m.Publish("out."+m.Key, fmt.Append(nil, m.Sequence))
@@ -151,18 +151,11 @@ func readLag(a *actor) {
 // replay makes the group start again at the first message, unless it has members.
 func replay(a *actor) {
 	cfg := a.run.consumerConfig()
-	ledger := &a.run.stream
-	ledger.mayReplay.Store(true)
-	ledger.replaysBegun.Add(1)
-	err := a.callOneOf(map[string]func(context.Context) error{
+	a.run.stream.mayReplay.Store(true)
+	a.callOneOf(map[string]func(context.Context) error{
 		"consume.ResetGroup":  func(ctx context.Context) error { return errorOf(consume.ResetGroup(ctx, a.node, cfg)) },
 		"consume.DeleteGroup": func(ctx context.Context) error { return consume.DeleteGroup(ctx, a.node, cfg) },
 	})
-	if errors.Is(err, consume.ErrInUse) {
-		ledger.replaysBegun.Add(-1) // it has changed nothing
-	} else {
-		ledger.replaysEnded.Add(1)
-	}
 }
 
 func everyMessageIsHandled(actors []*actor) error {

@@ -29,8 +29,6 @@ type streamLedger struct {
 	mayReplay atomic.Bool // so outputs may be stored twice
 	hasLast   bool        // each key has got a message after the faults
 
-	replaysBegun, replaysEnded atomic.Int64
-
 	mu      sync.Mutex
 	keys    map[uint64]string // of the messages whose publication was acknowledged, by sequence
 	handled map[uint64]bool
@@ -88,13 +86,6 @@ func (l *streamLedger) publishLast(a *actor) error {
 	}
 	l.hasLast = true
 	return nil
-}
-
-// untilReplay ends the validity of a handler's work when the group is reset or deleted. As the
-// documentation of DeleteGroup says, the group then forgets the handlers of members that have left.
-func (l *streamLedger) untilReplay(valid func() bool) func() bool {
-	ended := l.replaysEnded.Load()
-	return func() bool { return l.replaysBegun.Load() == ended && valid() }
 }
 
 // recentSequence returns the sequence of one of the last messages, or of the next one.
