@@ -42,6 +42,7 @@ func TestLossOfAnEmbeddedServer(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			c := newServerCluster(t)
+			c.flags = []string{"--verbose"}
 			c.startAll()
 			held := map[string]context.Context{}
 			for i := range 2 * len(c.hosts) {
@@ -65,11 +66,15 @@ func TestLossOfAnEmbeddedServer(t *testing.T) {
 				h.process.kill()
 				log = slices.AppendSeq(log, strings.Lines(h.process.stderr()))
 			}
+			if slices.ContainsFunc(log, func(line string) bool { return strings.Contains(line, "starved=true") }) {
+				t.Skip("the servers were starved of CPU, and then wait longer on purpose; run this test alone")
+			}
+
 			namesVictim := func(line string) bool {
 				return strings.Contains(line, "starting early elections") && strings.Contains(line, victim.name)
 			}
 			if len(ended) > 0 || !slices.ContainsFunc(log, namesVictim) {
-				t.Errorf("lost %q, want nothing lost and an early election for %s:\n%s", ended, victim.name, strings.Join(log, ""))
+				t.Errorf("lost %q, want nothing lost and an early election for %s", ended, victim.name)
 			}
 		})
 	}

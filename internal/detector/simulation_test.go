@@ -32,7 +32,7 @@ type simServer struct {
 	nextTick time.Duration
 	down     bool
 	paused   bool
-	starved  bool           // half of its ticks are late
+	starved  bool           // most of its ticks are late
 	inbox    [][]simMessage // by sender
 	received []int64        // by sender
 }
@@ -156,7 +156,7 @@ func (s *simulation) tick(i int) {
 
 	delay := s.now - srv.nextTick
 	if srv.starved {
-		delay += s.between(0, 10*time.Millisecond)
+		delay += s.between(0, 25*time.Millisecond)
 	}
 	srv.nextTick = s.now + detector.TickInterval
 

@@ -3,12 +3,12 @@ package detector
 import "time"
 
 const (
-	// A tick is late if it runs lateTickDelay after it was due. On an idle host that is one tick in
-	// a hundred, and with ten busy processes for each core it is one in five.
+	// A tick is late if it runs lateTickDelay after it was due. That is rare on an idle host, and
+	// true of every second tick with twenty busy processes for each core.
 	lateTickDelay = 5 * time.Millisecond
 	// A server is starved from the time when that many of its last starvationWindow ticks were late,
 	// until fewer than half as many are.
-	starvedLateTicks = 10
+	starvedLateTicks = 15
 	starvationWindow = 50
 )
 
