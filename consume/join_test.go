@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -103,14 +104,19 @@ func TestMemberWithoutPartitionsLogsWhy(t *testing.T) {
 		newFixture(t, s).node("candidate")
 		n := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Role: fabric.RoleMember, Conn: s.Connect()}))(t)
 		defer n.Leave(natstest.Within(t, time.Hour))
-		var log strings.Builder
+		var advised atomic.Bool
+		logger := natstest.OnLog(func(r slog.Record) {
+			if strings.Contains(r.Message, "--role candidate") {
+				advised.Store(true)
+			}
+		})
 		ctx := natstest.Within(t, 5*time.Second)
-		c, err := Join(ctx, n, Config{Stream: "ORDERS", Group: "g", Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		c, err := Join(ctx, n, Config{Stream: "ORDERS", Group: "g", Logger: logger})
 		if err == nil {
 			err = c.Handle(ctx, func(context.Context, *Message) error { return nil })
 		}
-		if !strings.Contains(log.String(), "--role candidate") {
-			t.Errorf("the error is %v, and the log has %q", err, log.String())
+		if !advised.Load() {
+			t.Errorf("the error is %v, and the log does not advise --role candidate", err)
 		}
 		t.Log(err)
 	})
