@@ -54,6 +54,9 @@ type candidacy struct {
 
 // joinCandidacy returns the node's candidacy for e, and starts it if there is none. It runs until every
 // caller has called leave.
+//
+// A new candidacy waits until the previous one has ended. Otherwise the withdrawal of that one
+// could reach the leader after the new registration, and remove it.
 func (router *signalRouter) joinCandidacy(ctx context.Context, e *Election) (c *candidacy, leave func()) {
 	router.mu.Lock()
 	defer router.mu.Unlock()
@@ -62,21 +65,40 @@ func (router *signalRouter) joinCandidacy(ctx context.Context, e *Election) (c *
 		c = &candidacy{router: router, name: e.cfg.Name, earlyCandidates: map[string]controlMsg{}}
 		ctx, c.cancel = context.WithCancel(context.WithoutCancel(ctx))
 		router.candidacies[c.name] = c
-		c.wg.Go(func() { c.run(ctx) })
+		previous := router.endingCandidacies[c.name]
+		c.wg.Go(func() {
+			if previous != nil {
+				previous.wg.Wait()
+			}
+			c.run(ctx)
+		})
 	}
 	c.refs++
-	return c, func() {
-		router.mu.Lock()
-		c.refs--
-		last := c.refs == 0
-		if last {
-			delete(router.candidacies, c.name)
-		}
-		router.mu.Unlock()
-		if last {
-			c.cancel()
-			c.wg.Wait()
-		}
+	return c, c.leave
+}
+
+// leave ends the candidacy if its caller is the last one, and then waits for the withdrawal.
+func (c *candidacy) leave() {
+	router := c.router
+	router.mu.Lock()
+	c.refs--
+	last := c.refs == 0
+	if last {
+		delete(router.candidacies, c.name)
+		router.endingCandidacies[c.name] = c
+	}
+	router.mu.Unlock()
+	if !last {
+		return
+	}
+
+	c.cancel()
+	c.wg.Wait()
+
+	router.mu.Lock()
+	defer router.mu.Unlock()
+	if router.endingCandidacies[c.name] == c {
+		delete(router.endingCandidacies, c.name)
 	}
 }
 
@@ -104,6 +126,7 @@ func (c *candidacy) run(ctx context.Context) {
 	var inc uint64 // the incarnation that was sent to the leader h
 	var again <-chan time.Time
 	due, wait := false, standRetryDelay
+	hasRegistered := false // until then, a rank is the reply to an earlier candidacy
 	for {
 		holder, changed := c.holder.Load()
 		at, answered := c.rank.Load()
@@ -111,11 +134,13 @@ func (c *candidacy) run(ctx context.Context) {
 		if now := incarnation(st); holder.Token != h.Token || now != 0 && now != inc {
 			h, inc, due, wait = holder, now, true, standRetryDelay
 		}
+		ranked := hasRegistered && at.token >= h.Token && at.inc == inc
 		switch {
-		case h.PID == "" || h.PID == c.router.pid || at.token >= h.Token && at.inc == inc:
+		case h.PID == "" || h.PID == c.router.pid || ranked:
 			again = nil
 		case due:
 			c.router.send(h.PID, c.standMsg())
+			hasRegistered = true
 			again = time.After(wait)
 			wait = min(2*wait, maxStandRetryDelay)
 		}

@@ -125,3 +125,41 @@ func TestCandidateThatReturnsAfterAnHourIsRanked(t *testing.T) {
 		}
 	})
 }
+
+// A node ends its campaign and starts the next at once. The messages of the first must not keep the
+// second out of the leader's queue.
+func TestCandidateThatStandsAgainIsRegistered(t *testing.T) {
+	for name, tt := range map[string]struct {
+		withdrawalDelay time.Duration
+		lateRank        bool // the leader's reply to the first campaign reaches the second
+	}{
+		"late withdrawal": {withdrawalDelay: time.Second},
+		"late rank":       {lateRank: true},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			term, b := joinAndLead(t, s), joinElection(t, s, "b")
+			router := natstest.Must(routerOf(b.node, b.host))(t)
+			leader := lease.Holder{PID: "a", Token: term.Token()}
+			first, leaveFirst := router.joinCandidacy(t.Context(), b)
+			first.holder.Store(leader)
+			time.Sleep(time.Second)
+
+			cancel := first.cancel
+			first.cancel = func() { time.AfterFunc(tt.withdrawalDelay, cancel) }
+			go leaveFirst()
+			time.Sleep(time.Millisecond)
+
+			second, leaveSecond := router.joinCandidacy(t.Context(), b)
+			defer leaveSecond()
+			if tt.lateRank {
+				second.storeRank(controlMsg{Token: term.Token(), Inc: b.node.Incarnation()})
+			}
+			second.holder.Store(leader)
+
+			time.Sleep(2 * time.Second)
+			if !term.queue.has("b") {
+				t.Error("b is not in the leader's queue")
+			}
+		})
+	}
+}
