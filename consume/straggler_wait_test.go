@@ -64,3 +64,37 @@ func TestDeleteAndResetWaitForStragglers(t *testing.T) {
 		}
 	}
 }
+
+// The operator's node is a member while it waits. It leaves in the background if NATS is unreachable
+// when the caller gives up.
+func TestResetReturnsAtItsDeadlineInAnOutage(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := newFixture(t, s)
+		cfg, bill := b.billing("without output")
+		h, release := b.uncancelable(bill)
+		ctx, leave := context.WithCancel(t.Context())
+		a := b.member("a", cfg)
+		handled := natstest.Go(func() error { return a.Handle(ctx, h) })
+		b.send("ada")
+		time.Sleep(time.Second)
+		other := b.join("b", cfg, h)
+		leave()
+		time.Sleep(2 * time.Second)
+		other.stop()
+
+		link := s.Link()
+		operator := b.nodeOn(link, "operator")
+		time.AfterFunc(1500*time.Millisecond, link.Cut)
+		began := time.Now()
+		_, err := ResetGroup(natstest.Within(t, 2*time.Second), operator, Config{Group: "g"})
+		if took := time.Since(began); !errors.Is(err, ErrInUse) || took > 2500*time.Millisecond {
+			t.Errorf("ResetGroup = %v after %v, want %v soon after 2s", err, took, ErrInUse)
+		}
+
+		link.Heal()
+		release()
+		<-handled
+		time.Sleep(10 * time.Second)
+		natstest.Must(ResetGroup(natstest.Within(t, time.Minute), operator, Config{Group: "g"}))(t)
+	})
+}
