@@ -3,6 +3,7 @@ package fabric_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
@@ -184,33 +185,41 @@ func TestMailWithinServerLimits(t *testing.T) {
 // a silent server. Their sender keeps its lease.
 func TestMailOnSlowNetwork(t *testing.T) {
 	const count, size, rate = 10, 900_000, 500_000
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		link := s.Link()
-		link.Rate(rate)
-		a := join(t, s, "a", func(c *fabric.Config) { c.NATS = link.Options() })
-		mustSendMail(t, a, "nobody", "makes the stream")
-		before, _ := inside.Host(a).Session.State()
-		began := time.Now()
-		var wg sync.WaitGroup
-		for i := range count {
-			ctx := []context.Context{t.Context(), within(t, time.Minute)}[i%2]
-			wg.Go(func() {
-				if err := sendMail(ctx, a, "b", string(make([]byte, size))); err != nil {
-					t.Error(err)
+	for _, shared := range []bool{false, true} {
+		natstest.RunBubble(t, fmt.Sprint("shared connection=", shared), func(t *testing.T, s *natstest.Server) {
+			link := s.Link()
+			link.Rate(rate)
+			a := join(t, s, "a", func(c *fabric.Config) {
+				c.NATS = link.Options()
+				if shared { // the renewals of the lease then queue behind the messages
+					c.NATS = nil
+					c.Conn = s.Connect(nats.InProcessServer(link))
 				}
 			})
-		}
-		wg.Wait()
-		if took, once := time.Since(began), count*size*time.Second/rate; took > once+time.Second {
-			t.Errorf("it took %v, want little more than %v", took, once)
-		}
-		if n := waitingMail(t, a, "b"); n != count {
-			t.Errorf("%d messages are stored, want %d", n, count)
-		}
-		if before.Hold.TimeLeft() <= 0 {
-			t.Error("the sender has lost its lease")
-		}
-	})
+			mustSendMail(t, a, "nobody", "makes the stream")
+			before, _ := inside.Host(a).Session.State()
+			began := time.Now()
+			var wg sync.WaitGroup
+			for i := range count {
+				ctx := []context.Context{t.Context(), within(t, time.Minute)}[i%2]
+				wg.Go(func() {
+					if err := sendMail(ctx, a, "b", string(make([]byte, size))); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			wg.Wait()
+			if took, once := time.Since(began), count*size*time.Second/rate; took > once+time.Second {
+				t.Errorf("it took %v, want little more than %v", took, once)
+			}
+			if n := waitingMail(t, a, "b"); n != count {
+				t.Errorf("%d messages are stored, want %d", n, count)
+			}
+			if before.Hold.TimeLeft() <= 0 {
+				t.Error("the sender has lost its lease")
+			}
+		})
+	}
 }
 
 // A mailbox behind such a link gets each message once, and its process keeps its lease. That holds for the messages that
