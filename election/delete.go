@@ -28,6 +28,8 @@ func (e *Election) Delete(ctx context.Context) (err error) {
 	defer e.host.Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
 
 	const anyAge = time.Duration(math.MinInt64)
+
+	// This polls until the claim is free. Unlike pause.Retry, it returns every error.
 	for attempt := 0; ; attempt++ {
 		if err := e.CheckDelete(ctx); err != nil {
 			return err
