@@ -26,6 +26,11 @@ const (
 	// spareBytes is the storage that the recorder leaves free for the bucket and the streams of durable
 	// messages.
 	spareBytes = 448 << 20
+	// recordStepBytes is how much a recorder grows at a time on a small server. spareBytes has room
+	// for one step each of 56 fabrics.
+	recordStepBytes = 8 << 20
+	// ampleBytes is the free storage above which as many fabrics can take RecordBytes in one step.
+	ampleBytes = spareBytes / recordStepBytes * RecordBytes
 )
 
 // recordedKeys are the keys that the recorder keeps: the record that opens the bucket, claims, views with
@@ -168,12 +173,29 @@ func (b *Bucket) checkStreamQuota(ctx context.Context, replicas int) error {
 }
 
 // chooseRecorderSize returns how large the recorder may be.
+//
+// The test of the storage reserves nothing, so fabrics that are created at the same moment all pass
+// it, and together they could fill a small server. There the recorder grows in steps, with a test
+// before each, so that they take at most one step each from spareBytes.
 func (b *Bucket) chooseRecorderSize(ctx context.Context, account *jetstream.AccountInfo, replicas int) int64 {
 	limits := LimitsOf(account, replicas)
-	if limits.Bytes < RecordBytes+spareBytes || !b.recorderWouldFit(ctx, replicas, min(RecordBytes+spareBytes, limits.StreamBytes)) {
-		return minRecordBytes
+	fits := func(size int64) bool {
+		return size <= limits.Bytes && b.recorderWouldFit(ctx, replicas, min(size, limits.StreamBytes))
 	}
-	return min(RecordBytes, limits.StreamBytes)
+	full := min(RecordBytes, limits.StreamBytes)
+	if fits(ampleBytes) {
+		return full
+	}
+
+	size := int64(minRecordBytes)
+	for size < full && fits(RecordBytes+spareBytes) {
+		next := min(size+recordStepBytes, full)
+		if b.setRecorder(ctx, verbUpdate, b.sourcelessRecorderConfig(replicas, next)) != nil {
+			break
+		}
+		size = next
+	}
+	return size
 }
 
 // recorderWouldFit reports whether the server has the storage for a recorder of that size. It

@@ -1,7 +1,9 @@
 package kv_test
 
 import (
+	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -21,6 +23,7 @@ func TestRecorderNeverReservesMoreThanItKeeps(t *testing.T) {
 		name        string
 		store, want int64
 	}{
+		{"ample storage", 4 << 30, kv.RecordBytes},
 		{"enough storage", 1 << 30, kv.RecordBytes},
 		{"small server", 460 << 20, 1 << 20},
 	} {
@@ -50,6 +53,42 @@ func TestRecorderNeverReservesMoreThanItKeeps(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The test of the storage reserves nothing, so fabrics that are created together all pass it.
+func TestRecordersCreatedTogetherLeaveSpace(t *testing.T) {
+	const fabrics, store = 24, 1 << 30
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		s.Tune(func(o *server.Options) { o.JetStreamMaxStore = store })
+		s.Restart()
+		var buckets []*kv.Bucket
+		for i := range fabrics {
+			b, _, link := opened(t, s, func(c *kv.Config) {
+				c.Name = fmt.Sprint("fab_test", i, "_production")
+				c.Feed = fmt.Sprint(feed, i)
+			})
+			link.Delay(10 * time.Millisecond) // so all tests arrive before the first update
+			buckets = append(buckets, b)
+		}
+
+		var creators sync.WaitGroup
+		for _, b := range buckets {
+			creators.Go(func() {
+				if err := b.EnsureRecorder(t.Context(), 0); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		creators.Wait()
+
+		free := int64(store)
+		for _, b := range buckets {
+			free -= natstest.Must(b.InspectRecorder(t.Context()))(t).Config.MaxBytes
+		}
+		if want := int64(256 << 20); free < want {
+			t.Errorf("%d MiB are free, want at least %d", free>>20, want>>20)
+		}
+	})
 }
 
 // Release 0.6.0 tested the server by reserving 512 MiB, which stayed if its process was killed.
