@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	natsserver "github.com/nats-io/nats-server/v2/server"
+
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -242,7 +244,8 @@ var situations = []situation{
 func TestCommandContract(t *testing.T) {
 	natstest.Gate(t)
 	t.Parallel()
-	server := natstest.Start(t)
+	// Each of about 200 fabrics reserves storage for its history.
+	server := natstest.Start(t, func(o *natsserver.Options) { o.JetStreamMaxStore = 64 << 30 })
 	// The cells mostly wait for leases, so many more run at a time than t.Parallel would allow.
 	slots := make(chan struct{}, 32)
 	var cells sync.WaitGroup
