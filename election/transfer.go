@@ -1,6 +1,7 @@
 package election
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,11 +52,12 @@ func (t *Term) transfer(ctx context.Context, to string) (Leader, error) {
 			return Leader{}, err
 		}
 	}
-	if !t.Valid() && t.ctx.Err() == nil {
-		return Leader{}, ErrLost // the term is about to be lost
-	}
-	if t.ctx.Err() != nil {
-		return Leader{}, context.Cause(t.ctx)
+	if !t.Valid() {
+		if t.grant.Context().Err() != nil {
+			<-t.ctx.Done() // it is about to be canceled with the public cause
+		}
+		// Without a cause, the lease has expired and no timer has fired yet.
+		return Leader{}, cmp.Or(context.Cause(t.ctx), ErrLost)
 	}
 	t.cancel(ErrHandOver)
 	if err := t.release(ctx, next); err != nil {
@@ -210,7 +212,11 @@ func (e *Election) requestStepDown(ctx context.Context, now Leader, m controlMsg
 			if time.Since(since) > limit {
 				return Leader{}, reason
 			}
-			<-again.C
+			select {
+			case out := <-result:
+				return out.leader, out.err
+			case <-again.C:
+			}
 		case <-again.C: // the leader has accepted, or is slow to reply
 			since = time.Time{}
 			if err := e.host.SignalDenied(routerSignalKind(string(now.PID))); err != nil {
