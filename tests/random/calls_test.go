@@ -14,8 +14,17 @@ import (
 // It leaves room for injected delays and for a few round trips.
 const promptly = 500 * time.Millisecond
 
+// leaveInDrain names a Leave that may find a Drain in progress, and then waits for it.
+const leaveInDrain = "Node.Leave during Drain"
+
 // overrun returns how much longer a call may take. Each exception is in the call's documentation.
-func (r *run) overrun(function string) time.Duration {
+func (r *run) overrun(what string) time.Duration {
+	if what == leaveInDrain {
+		longestContext := max(2*r.lease, 10*r.tempo)
+		return longestContext + r.overrun("Node.Drain")
+	}
+
+	function, _, _ := strings.Cut(what, " ")
 	switch function {
 	case "Node.Leave", "fabric.Join":
 		return r.lease/2 + r.mailboxOverrun()
@@ -114,8 +123,7 @@ func (a *actor) callUntil(ctx context.Context, cb *callbacks, what string, f fun
 // awaitReturn fails if a call whose context has ended does not return in time.
 func (a *actor) awaitReturn(what string, cb *callbacks, returned <-chan struct{}) {
 	a.logf("%s: its context has ended", what)
-	function, _, _ := strings.Cut(what, " ")
-	limit := promptly + a.run.overrun(function)
+	limit := promptly + a.run.overrun(what)
 
 	for wait := limit; wait > 0; wait = limit - cb.idleTime() {
 		select {

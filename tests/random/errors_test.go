@@ -11,7 +11,7 @@ import (
 
 // checkError fails if the error of a call would mislead the program.
 func (a *actor) checkError(ctx context.Context, cb *callbacks, what string, err error) {
-	endsNode := what == "Node.Leave" || what == "Node.Drain"
+	endsNode := what == "Node.Leave" || what == "Node.Drain" || what == leaveInDrain
 	if err == nil || endsNode || errors.Is(err, fabric.ErrClosed) {
 		return
 	}

@@ -68,7 +68,7 @@ func drain(h *host, a *actor) {
 		func(a *actor) {
 			if a.chance(30) {
 				a.pause()
-				a.endNode("Node.Leave", a.node.Leave)
+				a.endNode(leaveInDrain, a.node.Leave)
 			}
 		},
 	)
