@@ -71,12 +71,21 @@ func TestCreateRefused(t *testing.T) {
 
 // If the server cannot write to its disk, Open tries again, and says why it has no bucket.
 func TestCreateWithoutADisk(t *testing.T) {
-	s := natstest.Start(t)
-	streams := filepath.Join(s.StoreDir(), "jetstream", server.DEFAULT_GLOBAL_ACCOUNT, "streams")
-	natstest.Check(t, errors.Join(os.RemoveAll(streams), os.WriteFile(streams, nil, 0o600)))
-	if err := newHandle(t, s.Connect(), autoReplicas).Open(within(t, 300*time.Millisecond)); !errors.Is(err, kv.ErrUnwritable) {
-		t.Errorf("Open = %v", err)
-	}
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		streams := filepath.Join(s.StoreDir(), "jetstream", server.DEFAULT_GLOBAL_ACCOUNT, "streams")
+		natstest.Check(t, errors.Join(os.RemoveAll(streams), os.WriteFile(streams, nil, 0o600)))
+		link := s.Link()
+		link.Delay(20 * time.Millisecond)
+		nc := s.Connect(link.Options()...)
+
+		// The context ends during attempts and between them.
+		for timeout := 200 * time.Millisecond; timeout < 600*time.Millisecond; timeout += 15 * time.Millisecond {
+			err := newHandle(t, nc, autoReplicas).Open(within(t, timeout))
+			if !errors.Is(err, kv.ErrUnwritable) {
+				t.Errorf("Open within %v = %v", timeout, err)
+			}
+		}
+	})
 }
 
 // A server by itself that has the name of a cluster keeps one copy.

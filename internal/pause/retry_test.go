@@ -39,3 +39,32 @@ func TestRetry(t *testing.T) {
 		})
 	}
 }
+
+// An attempt that the context interrupts does not show why the earlier ones have failed.
+func TestRetryKeepsTheErrorBeforeAnInterruptedAttempt(t *testing.T) {
+	errFull, errStopped := errors.New("disk full"), errors.New("stopped")
+	for name, interruption := range map[string]func(context.Context) error{
+		"error": context.Context.Err,
+		"cause": context.Cause,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeoutCause(t.Context(), time.Minute, errStopped)
+			defer cancel()
+
+			calls := 0
+			err := Retry(ctx, AnyError, func() error {
+				if calls++; calls == 1 {
+					return errFull
+				}
+				<-ctx.Done()
+				return interruption(ctx)
+			})
+
+			for _, want := range []error{errStopped, errFull, interruption(ctx)} {
+				if !errors.Is(err, want) {
+					t.Errorf("%s: got %v, want %v", name, err, want)
+				}
+			}
+		})
+	}
+}
