@@ -61,13 +61,15 @@ func TestRecordersCreatedTogetherLeaveSpace(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		s.Tune(func(o *server.Options) { o.JetStreamMaxStore = store })
 		s.Restart()
+		link := s.Link()
+		link.Delay(10 * time.Millisecond) // so all tests arrive before the first update
 		var buckets []*kv.Bucket
 		for i := range fabrics {
-			b, _, link := opened(t, s, func(c *kv.Config) {
+			b := newHandle(t, s.Connect(link.Options()...), func(c *kv.Config) {
 				c.Name = fmt.Sprint("fab_test", i, "_production")
 				c.Feed = fmt.Sprint(feed, i)
 			})
-			link.Delay(10 * time.Millisecond) // so all tests arrive before the first update
+			open(t, b)
 			buckets = append(buckets, b)
 		}
 
