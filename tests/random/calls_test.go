@@ -132,7 +132,22 @@ func (a *actor) awaitReturn(what string, cb *callbacks, returned <-chan struct{}
 		case <-time.After(wait):
 		}
 	}
+
+	if a.mayKeepReplies(what) {
+		<-a.node.Context().Done() // the call of Drain has its own limit
+		select {
+		case <-returned:
+			return
+		case <-time.After(limit):
+		}
+	}
 	failf("late return: %s of %s has outlasted its context by %v", what, a.label, limit)
+}
+
+// mayKeepReplies reports whether a call may wait until the end of a drain to send its replies.
+func (a *actor) mayKeepReplies(what string) bool {
+	replies := []string{"Node.Handle", "Node.HandleByKey", "Node.HandleTopic", "Node.Serve"}
+	return slices.Contains(replies, what) && len(a.run.faults) > 0 && a.draining.Load()
 }
 
 // errorOf drops the first result of a call.

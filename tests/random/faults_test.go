@@ -63,6 +63,7 @@ func leave(h *host, a *actor) {
 }
 
 func drain(h *host, a *actor) {
+	a.draining.Store(true)
 	a.concurrently(
 		func(a *actor) { a.endNode("Node.Drain", a.node.Drain) },
 		func(a *actor) {
