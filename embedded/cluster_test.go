@@ -85,6 +85,17 @@ func retry(t *testing.T, what string, each time.Duration, f func(context.Context
 	}
 }
 
+// nextMessage reads from a consumer of a cluster. Its leader may have replied about it before the
+// other servers know of its subscriptions, and a request then has no responder.
+func nextMessage(t *testing.T, c jetstream.Consumer) (m jetstream.Msg) {
+	t.Helper()
+	retry(t, "read from the consumer", 10*time.Second, func(ctx context.Context) (err error) {
+		m, err = c.Next(jetstream.FetchContext(ctx))
+		return err
+	})
+	return m
+}
+
 // createReplicatedBucket creates a bucket with three replicas.
 func createReplicatedBucket(t *testing.T, nc *nats.Conn) (kv jetstream.KeyValue) {
 	t.Helper()

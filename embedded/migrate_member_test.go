@@ -26,7 +26,7 @@ func TestMigrateFromAMember(t *testing.T) {
 		consumer, err = natstest.JetStream(t, nc).CreateConsumer(ctx, "KV_B", jetstream.ConsumerConfig{Durable: "d", Replicas: 3})
 		return err
 	})
-	natstest.Check(t, natstest.Must(consumer.Next())(t).DoubleAck(testContext(t)))
+	retry(t, "acknowledge", 5*time.Second, nextMessage(t, consumer).DoubleAck)
 
 	// Only the consumer's leader is sure to have applied the acknowledgement.
 	var store string

@@ -168,7 +168,7 @@ func TestMigrateOtherProgramsStreams(t *testing.T) {
 			}
 			for _, name := range []string{"LIMITS", "INTEREST", "QUEUE_SINGLE"} {
 				c := natstest.Must(js.Consumer(testContext(t), name, "single"))(t)
-				if m := natstest.Must(c.Next())(t); string(m.Data()) != "2" {
+				if m := nextMessage(t, c); string(m.Data()) != "2" {
 					t.Errorf("the consumer of %s continues with message %s, want 2", name, m.Data())
 				}
 				natstest.Must(js.Publish(testContext(t), name, nil))(t)
@@ -218,6 +218,40 @@ func TestMigrateAgainAfterAnInterruption(t *testing.T) {
 	if got := natstest.Stream(t, js, "A").CachedInfo().Created; !got.Equal(completed) {
 		t.Error("the complete copy of A was replaced")
 	}
+}
+
+// A cluster lists a stream only a moment after it has accepted the request to restore it.
+func TestMigrateAgainBeforeTheCopyIsListed(t *testing.T) {
+	natstest.Gate(t)
+	t.Parallel()
+	store, want := twoStreams(t)
+	s := natstest.Start(t)
+	to := s.Connect()
+	js := natstest.JetStream(t, to)
+	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "OTHER", Subjects: []string{"B"}})
+	if names, err := embedded.Migrate(testContext(t), store, to, 1); err == nil || len(names) != 1 {
+		t.Fatalf("Migrate = %v, %v, want A and an error", names, err)
+	}
+	natstest.Check(t, js.DeleteStream(testContext(t), "OTHER"))
+
+	listed := make(chan struct{}, 1)
+	stop := s.Intercept("$JS.API.STREAM.NAMES", func([]byte) []byte {
+		select {
+		case listed <- struct{}{}:
+			return []byte(`{"total":0,"streams":[]}`)
+		default:
+			return nil
+		}
+	})
+	migrated := natstest.Go(func() error {
+		_, err := embedded.Migrate(testContext(t), store, to, 1)
+		return err
+	})
+	natstest.Eventually(t, "the list of streams", func() bool { return len(listed) == 1 })
+	stop()
+
+	natstest.Check(t, <-migrated)
+	checkCopies(t, to, want, 1)
 }
 
 func TestMigrateAgainAfterARefusal(t *testing.T) {

@@ -60,7 +60,7 @@ func TestMigrate(t *testing.T) {
 		t.Errorf("the next revision is %d, %v, want 51", rev, err)
 	}
 	moved := natstest.Must(js.Consumer(testContext(t), "BIG", "d"))(t)
-	m := natstest.Must(moved.Next(jetstream.FetchMaxWait(10 * time.Second)))(t)
+	m := nextMessage(t, moved)
 	if meta, err := m.Metadata(); err != nil || meta.Sequence.Stream != 6 || len(m.Data()) != 50_000 {
 		t.Errorf("the consumer goes on at %v (%d bytes), %v, want 6", meta, len(m.Data()), err)
 	}
