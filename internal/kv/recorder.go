@@ -102,7 +102,7 @@ func (b *Bucket) EnsureRecorder(ctx context.Context, size int64) error {
 		return err
 	}
 	if size == 0 {
-		size = b.chooseRecorderSize(ctx, account, have.Config.Replicas)
+		size = b.chooseRecorderSize(ctx, account, have.Config)
 	}
 	cfg := b.recorderConfig(have.Config.Replicas, max(size, minRecordBytes))
 
@@ -177,10 +177,10 @@ func (b *Bucket) checkStreamQuota(ctx context.Context, replicas int) error {
 // The test of the storage reserves nothing, so fabrics that are created at the same moment all pass
 // it, and together they could fill a small server. There the recorder grows in steps, with a test
 // before each, so that they take at most one step each from spareBytes.
-func (b *Bucket) chooseRecorderSize(ctx context.Context, account *jetstream.AccountInfo, replicas int) int64 {
-	limits := LimitsOf(account, replicas)
+func (b *Bucket) chooseRecorderSize(ctx context.Context, account *jetstream.AccountInfo, have jetstream.StreamConfig) int64 {
+	limits := LimitsOf(account, have.Replicas)
 	fits := func(size int64) bool {
-		return size <= limits.Bytes && b.recorderWouldFit(ctx, replicas, min(size, limits.StreamBytes))
+		return size <= limits.Bytes && b.recorderWouldFit(ctx, have.Replicas, min(size, limits.StreamBytes))
 	}
 	full := min(RecordBytes, limits.StreamBytes)
 	if fits(ampleBytes) {
@@ -188,12 +188,16 @@ func (b *Bucket) chooseRecorderSize(ctx context.Context, account *jetstream.Acco
 	}
 
 	size := int64(minRecordBytes)
+	if have.MaxBytes <= full {
+		size = max(size, have.MaxBytes) // continue an attempt that has timed out
+	}
 	for size < full && fits(RecordBytes+spareBytes) {
-		next := min(size+recordStepBytes, full)
-		if b.setRecorder(ctx, verbUpdate, b.sourcelessRecorderConfig(replicas, next)) != nil {
+		// Change only the size, so that a recorder that has its source goes on recording.
+		have.MaxBytes = min(size+recordStepBytes, full)
+		if b.setRecorder(ctx, verbUpdate, have) != nil {
 			break
 		}
-		size = next
+		size = have.MaxBytes
 	}
 	return size
 }
@@ -208,7 +212,8 @@ func (b *Bucket) chooseRecorderSize(ctx context.Context, account *jetstream.Acco
 func (b *Bucket) recorderWouldFit(ctx context.Context, replicas int, size int64) bool {
 	cfg := b.sourcelessRecorderConfig(replicas, size)
 	cfg.Subjects = b.streamConfig(replicas, time.Now()).Subjects
-	e := apiErrorOf(b.setRecorder(ctx, verbUpdate, cfg))
+	timedOut := func(err error) bool { return errors.Is(err, context.DeadlineExceeded) }
+	e := apiErrorOf(pause.Retry(ctx, timedOut, func() error { return b.setRecorder(ctx, verbUpdate, cfg) }))
 	return e != nil && e.ErrCode == codeSubjectOverlap
 }
 

@@ -93,6 +93,51 @@ func TestRecordersCreatedTogetherLeaveSpace(t *testing.T) {
 	})
 }
 
+// This needs real time: after an update, the server expires messages by a clock that is not faked.
+func TestRecorderKeepsRecordingWhileItGrows(t *testing.T) {
+	t.Parallel()
+	s := natstest.Start(t)
+	b, nc, _ := opened(t, s)
+	inspect := func() *jetstream.StreamInfo { return natstest.Must(b.InspectRecorder(t.Context()))(t) }
+	natstest.Check(t, b.EnsureRecorder(t.Context(), 1<<20))
+	natstest.Eventually(t, "the first record", func() bool { return inspect().State.Msgs == 1 })
+	deletions := natstest.Must(nc.SubscribeSync("$JS.API.CONSUMER.DELETE.>"))(t)
+
+	natstest.Check(t, b.EnsureRecorder(t.Context(), 0))
+
+	if got := inspect(); got.State.Msgs != 1 || got.Config.MaxBytes != kv.RecordBytes {
+		t.Errorf("%d records in %d bytes, want 1 in %d", got.State.Msgs, got.Config.MaxBytes, kv.RecordBytes)
+	}
+	if n, _, _ := deletions.Pending(); n > 0 {
+		t.Error("the consumer of the source was deleted")
+	}
+}
+
+func TestRecorderGetsItsSizeFromASlowServer(t *testing.T) {
+	for name, tt := range map[string]struct{ roundTrip, busy, attempt time.Duration }{
+		"distant": {roundTrip: 300 * time.Millisecond, attempt: 3 * time.Second},
+		"busy":    {busy: 10 * time.Second, attempt: time.Minute},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			link := s.Link()
+			link.Delay(tt.roundTrip)
+			b := newHandle(t, s.Connect(link.Options()...))
+			open(t, b)
+			time.AfterFunc(tt.busy, s.Intercept("$JS.API.STREAM.UPDATE.>", func([]byte) []byte { return nil }))
+
+			for range 5 {
+				if b.EnsureRecorder(within(t, tt.attempt), 0) == nil {
+					break
+				}
+			}
+			got := natstest.Must(b.InspectRecorder(t.Context()))(t).Config
+			if len(got.Sources) != 1 || got.MaxBytes != kv.RecordBytes {
+				t.Errorf("%d sources and %d bytes, want 1 and %d", len(got.Sources), got.MaxBytes, kv.RecordBytes)
+			}
+		})
+	}
+}
+
 // Release 0.6.0 tested the server by reserving 512 MiB, which stayed if its process was killed.
 func TestReservationOfAnEarlierRelease(t *testing.T) {
 	for name, repair := range map[string]func(*testing.T, *kv.Bucket) error{
