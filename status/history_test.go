@@ -132,6 +132,7 @@ func TestHistoryOfPartitions(t *testing.T) {
 			time.Sleep(10 * time.Second)
 		}
 		c.kill("b")
+		time.Sleep(time.Millisecond)                  // until the server has noticed
 		c.members["a"].Request(t.Context(), "b", nil) // it finds nobody, which is the sign
 		time.Sleep(10 * time.Second)
 		var shares []string
