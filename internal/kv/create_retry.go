@@ -21,15 +21,20 @@ const (
 // for a reason that sounds final, but may not be. Unlike pause.Retry, it then returns the refusal
 // itself, so that the caller can fall back to other settings.
 func retryBriefRefusal(ctx context.Context, cfg jetstream.StreamConfig, create func() error) error {
+	var refusal *apiError // of the previous attempt
 	for waited := time.Duration(0); ; waited += createRetryInterval {
 		err := create()
 		e := apiErrorOf(err)
+		if err != nil && e == nil && refusal != nil && ctx.Err() != nil {
+			return fmt.Errorf("%w (previous attempt: %s)", err, refusal.Description)
+		}
 		if e == nil || !e.mayBeBrief(cfg) || waited >= briefRefusalTimeout {
 			return err
 		}
 		if waitErr := pause.For(ctx, createRetryInterval); waitErr != nil {
 			return fmt.Errorf("%w: %s", waitErr, e.Description)
 		}
+		refusal = e
 	}
 }
 

@@ -1,8 +1,12 @@
 package kv_test
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -31,4 +35,25 @@ func TestCreateWhileTheClusterForms(t *testing.T) {
 			t.Errorf("the bucket falls back to one replica after %v, want about 3s", got)
 		}
 	})
+}
+
+// The error names the refusal, whether the deadline falls between two requests or into one.
+func TestDeadlineDuringABriefRefusal(t *testing.T) {
+	for name, answered := range map[string]int32{"between requests": 100, "during a request": 1} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			var requests atomic.Int32
+			s.Intercept("$JS.API.STREAM.CREATE.>", func([]byte) []byte {
+				if requests.Add(1) > answered {
+					time.Sleep(time.Second)
+				}
+				return []byte(`{"error":{"code":400,"err_code":10005,"description":"no suitable peers for placement"}}`)
+			})
+
+			err := newHandle(t, s.Connect(), autoReplicas).Open(natstest.Within(t, 150*time.Millisecond))
+			if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "no suitable peers") {
+				t.Errorf("got %v, want the deadline and the refusal", err)
+			}
+			time.Sleep(time.Second) // until the late answer is sent
+		})
+	}
 }
