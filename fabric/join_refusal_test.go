@@ -1,6 +1,7 @@
 package fabric_test
 
 import (
+	"context"
 	"errors"
 	"sync/atomic"
 	"testing"
@@ -23,8 +24,21 @@ func TestJoinKeepsTheRefusalOfAnEarlierAttempt(t *testing.T) {
 		})
 
 		_, err := fabric.Join(natstest.Within(t, time.Minute), fabric.Config{Cluster: "shop", PID: "a", NATS: s.Link().Options()})
-		if !errors.Is(err, kv.ErrNoRoom) {
-			t.Errorf("got %v, want an error that names the full account", err)
+		if !errors.Is(err, kv.ErrNoRoom) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v, want an error that names the full account and the deadline", err)
+		}
+	})
+}
+
+// The error of a write that gets no answer does not match the deadline by itself.
+func TestJoinNamesADeadlineDuringAWrite(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		s.Intercept("$KV.fab_shop_production.c.p.a", func([]byte) []byte { return nil })
+
+		cfg := fabric.Config{Cluster: "shop", PID: "a", NATS: s.Link().Options()}
+		_, err := fabric.Join(natstest.Within(t, time.Minute), cfg)
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v, want an error that names the deadline", err)
 		}
 	})
 }
