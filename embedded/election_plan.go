@@ -2,6 +2,7 @@ package embedded
 
 import (
 	"slices"
+	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 
@@ -29,6 +30,8 @@ const (
 	stepStartElection
 	// stepRetryElection sends another one, because the election has not produced a leader.
 	stepRetryElection
+	// stepPostponeOutdated keeps the replicas with a shorter log than this one from campaigning.
+	stepPostponeOutdated
 	// stepTransfer passes this server's new leadership on to a follower.
 	stepTransfer
 )
@@ -44,11 +47,12 @@ type electionPlanner struct {
 
 // A groupProgress is what the planner remembers about the election of one group.
 type groupProgress struct {
-	term        uint64
-	termSeenAt  int  // the tick at which the group was first seen in that term without a leader
-	retries     int  // since the group last had a leader
-	uncommitted int  // for how many ticks this server has led the group without committing
-	transferred bool // stepTransfer was returned
+	term       uint64
+	termSeenAt int // the tick at which the group was first seen in that term without a leader
+	retries    int // since the group last had a leader
+
+	candidateTicks int  // for how many ticks this server has waited for votes in its last campaign
+	transferred    bool // stepTransfer was returned, and the group has committed nothing since
 }
 
 // advance starts the next tick. It reports whether the caller must call next for every group.
@@ -83,11 +87,12 @@ func (p *electionPlanner) next(name string, g server.RaftzGroup) electionStep {
 		p.groups[name] = progress
 	}
 
+	if step := progress.nextAsWinner(g); step != stepWait {
+		return step
+	}
 	hasReturned := p.tick < p.returnUntil && len(p.verdict.Missing) == 0
-	if hasReturned {
-		if step := progress.nextAfterReturn(g); step != stepWait {
-			return step
-		}
+	if hasReturned && nobodyCampaigned(g) {
+		return stepRetryElection
 	}
 	if p.tick < p.lossUntil {
 		return progress.nextAfterLoss(g, p.tick, p.verdict.Lost)
@@ -112,7 +117,15 @@ func (s *groupProgress) nextAfterLoss(g server.RaftzGroup, tick int, lost []stri
 	if g.Term != s.term {
 		s.term = g.Term
 		s.termSeenAt = tick
+
+		// This replica would refuse a candidate with a shorter log, and restart its own timer. That
+		// candidate would take the refusal for a split vote, and its retry would restart it again.
+		willCampaign := g.State == server.Follower.String() && g.Vote == "" && !g.Paused && !g.Observer
+		if willCampaign {
+			return stepPostponeOutdated
+		}
 	}
+
 	timeout := campaignTicks
 	if g.State == server.Candidate.String() {
 		timeout = splitVoteTicks
@@ -124,30 +137,54 @@ func (s *groupProgress) nextAfterLoss(g server.RaftzGroup, tick int, lost []stri
 	return stepRetryElection
 }
 
-// nextAfterReturn returns the step of a server that was lost and is back, as after a stall. If it
-// has returned during an election, it would otherwise delay that election in two ways, and turn a
-// short stall into a long outage.
-func (s *groupProgress) nextAfterReturn(g server.RaftzGroup) electionStep {
-	// Its last messages as the leader have reset the other replicas' timers to 4 to 9 s. Now that it
-	// has stepped down, no more can follow. The term after that of its last log entry is the one of
-	// the first vote request, so the retry has no effect if a replica has campaigned since.
-	nobodyCampaigned := g.Leader == "" && g.Vote == "" && g.Term == g.PTerm+1
-	if nobodyCampaigned && !g.CatchingUp {
-		return stepRetryElection
-	}
+// nobodyCampaigned reports whether a server that was lost has returned, as after a stall, before
+// any replica has campaigned. Its last messages as the leader have then reset the other replicas'
+// timers to 4 to 9 s, so it must retry the election. Now that it has stepped down, no more such
+// messages can follow.
+//
+// The term after that of its last log entry is the one of the first vote request, so the retry has
+// no effect if a replica has campaigned since.
+func nobodyCampaigned(g server.RaftzGroup) bool {
+	return g.Leader == "" && g.Vote == "" && g.Term == g.PTerm+1 && !g.CatchingUp
+}
 
-	// If it wins with entries that only it has, the followers copy those at once. But nats-server
-	// commits them only at its next heartbeat, a second later. A follower that takes over need not
-	// wait for that.
-	waitsForCommit := g.State == server.Leader.String() && g.LeaderSince == nil && g.Committed < g.PIndex
-	if !waitsForCommit {
-		s.uncommitted = 0
+// nextAsWinner returns stepTransfer if this server has won with log entries that its voters lacked.
+// They copy those at once, but nats-server commits them only at its next heartbeat, a second later.
+// A follower that takes over need not wait for that. nats-server chooses one that has replied since
+// the campaign began, so it does not choose the lost server.
+//
+// A transfer would delay an election that is only slow. So the followers must have stopped copying,
+// and must have been silent for longer than their votes took. Each server transfers only once.
+func (s *groupProgress) nextAsWinner(g server.RaftzGroup) electionStep {
+	if g.State == server.Candidate.String() {
+		s.candidateTicks++
 		return stepWait
 	}
-	s.uncommitted++
-	if s.uncommitted < 2 || s.transferred { // an ordinary commit takes less than a tick
+	if g.State != server.Leader.String() {
+		s.candidateTicks = 0
+	}
+	electionIsOver := g.LeaderSince != nil || g.PTerm == g.Term && g.Committed == g.PIndex
+	if electionIsOver {
+		s.transferred = false
+		return stepWait
+	}
+
+	waitsForCommit := g.State == server.Leader.String() && g.Committed < g.PIndex
+	replyTime := time.Duration(1+s.candidateTicks) * detector.TickInterval
+	if !waitsForCommit || s.transferred || anyFollowerReplied(g, replyTime) {
 		return stepWait
 	}
 	s.transferred = true
 	return stepTransfer
+}
+
+// anyFollowerReplied reports whether the leader g has heard from a follower within that time.
+func anyFollowerReplied(g server.RaftzGroup, within time.Duration) bool {
+	for _, peer := range g.Peers {
+		silence, err := time.ParseDuration(peer.LastSeen) // empty if it has not replied at all
+		if err == nil && silence < within {
+			return true
+		}
+	}
+	return false
 }

@@ -15,6 +15,7 @@ var ReadPeerList = readPeerList
 var (
 	VoteSubject      = voteSubject
 	VoteRequest      = voteRequest
+	PostponeRequest  = postponeRequest
 	KnowsVoteRequest = knowsVoteRequest
 )
 

@@ -296,7 +296,11 @@ func routeThroughProxy(t *testing.T, cfgs []embedded.Config, from, to int) *nats
 	t.Helper()
 	proxy := natstest.NewProxy(t, cfgs[to].Listen, 1)
 	unused := freeAddrs(t, 1)[0]
+	otherRoutes := cfgs[from].Options
 	cfgs[from].Options = func(o *server.Options) {
+		if otherRoutes != nil {
+			otherRoutes(o)
+		}
 		o.Routes[to].Host = proxy.Addr()
 		o.Cluster.Advertise = unused
 	}
