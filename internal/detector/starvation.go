@@ -3,12 +3,12 @@ package detector
 import "time"
 
 const (
-	// A tick is late if it runs lateTickDelay after it was due. That is rare on an idle host, and
-	// true of every second tick with twenty busy processes for each core.
-	lateTickDelay = 5 * time.Millisecond
+	// A tick is late if it runs lateTickDelay after it was due. That is rare with one busy process
+	// for each core, and true of every fifth tick with eight, when votes begin to split repeatedly.
+	lateTickDelay = 3 * time.Millisecond
 	// A server is starved from the time when that many of its last starvationWindow ticks were late,
 	// until fewer than half as many are.
-	starvedLateTicks = 15
+	starvedLateTicks = 8
 	starvationWindow = 50
 )
 
