@@ -15,8 +15,9 @@ const (
 	campaignTicks = 9
 	// splitVoteTicks is how long a candidate may wait for votes before the vote counts as split.
 	splitVoteTicks = 3
-	// afterLossTicks is how long elections are still retried when no peer is lost any more.
-	afterLossTicks = 50
+	// afterLossTicks is how long elections are still retried when no peer is lost any more. A peer
+	// has several routes, and after a network cut they recover several seconds apart.
+	afterLossTicks = 150
 	// afterReturnTicks is how long a server that was lost helps to finish the elections.
 	afterReturnTicks = 20
 )
@@ -59,7 +60,10 @@ type groupProgress struct {
 func (p *electionPlanner) advance(v detector.Verdict) bool {
 	p.tick++
 	p.verdict = v
-	if len(v.Lost) > 0 {
+
+	// A peer that was cut off has kept campaigning. nats-server has no pre-vote, so the peer's
+	// higher terms depose healthy leaders when it returns, and those elections need help too.
+	if len(v.Lost) > 0 || v.PeerReturned {
 		p.lossUntil = p.tick + afterLossTicks
 	}
 	if v.SelfLost {
@@ -100,9 +104,9 @@ func (p *electionPlanner) next(name string, g server.RaftzGroup) electionStep {
 	return stepWait
 }
 
-// nextAfterLoss returns the step of a server that has seen a peer lost. It retries an election that
-// fails, as after a split vote. Each retry doubles the timeout, so that an election on slow disks or
-// links can finish.
+// nextAfterLoss returns the step of a server that has seen a peer lost or return. It retries an
+// election that fails, as after a split vote. Each retry doubles the timeout, so that an election
+// on slow disks or links can finish.
 func (s *groupProgress) nextAfterLoss(g server.RaftzGroup, tick int, lost []string) electionStep {
 	if g.Leader != "" {
 		s.term = 0

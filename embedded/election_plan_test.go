@@ -73,8 +73,13 @@ func TestElectionPlanner(t *testing.T) {
 		{"an ordinary election", []plannerPhase{{60, healthy, leaderless}}, nil},
 		{
 			"nobody campaigns, and the lost server is back",
-			[]plannerPhase{{1, aLost, ledByA}, {200, healthy, leaderless}},
-			steps{1: stepStartElection, 2: stepPostponeOutdated, 11: stepRetryElection, 20: stepRetryElection, 38: stepRetryElection},
+			[]plannerPhase{{1, aLost, ledByA}, {400, healthy, leaderless}},
+			steps{1: stepStartElection, 2: stepPostponeOutdated, 11: stepRetryElection, 20: stepRetryElection, 38: stepRetryElection, 74: stepRetryElection, 146: stepRetryElection},
+		},
+		{
+			"a peer returns after a long cut, and deposes the leader 6 s later",
+			[]plannerPhase{{1, detector.Verdict{PeerReturned: true}, serving}, {59, healthy, serving}, {10, healthy, refused}},
+			steps{61: stepPostponeOutdated, 70: stepRetryElection},
 		},
 		{
 			"a split vote, and then a slow election",

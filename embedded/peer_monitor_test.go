@@ -290,6 +290,49 @@ func TestBrokenLinkMovesLeaderships(t *testing.T) {
 	put(t, createReplicatedBucket(t, connect(t, srvs[2])), "from the far end")
 }
 
+// A server that was cut off for long returns with a higher Raft term, which deposes the healthy
+// leader. Without a vote request of a monitor, the election that follows takes up to 9 s.
+func TestMonitorHelpsAfterALongCut(t *testing.T) {
+	natstest.Slow(t)
+	t.Parallel()
+	cfgs := memberConfigs(t)
+	var proxies []*natstest.Proxy
+	for healthy := range 2 {
+		proxies = append(proxies, routeThroughProxy(t, cfgs, healthy, 2), routeThroughProxy(t, cfgs, 2, healthy))
+	}
+	srvs := startAll(t, cfgs)
+	kv := createReplicatedBucket(t, connect(t, srvs[0]))
+	put(t, kv, "before")
+	group, _ := awaitSettledGroup(t, srvs)
+
+	for _, p := range proxies {
+		p.Cut()
+		defer p.Heal()
+	}
+	time.Sleep(27 * time.Second) // until the monitors no longer act on the loss itself
+	put(t, kv, "during")
+	natstest.Eventually(t, "a higher term on the server that is cut off", func() bool {
+		return bucketReplica(srvs[2]).Term > bucketReplica(srvs[0]).Term
+	})
+
+	system := connectAsSystem(t, srvs[0])
+	requests := natstest.Must(system.SubscribeSync(embedded.VoteSubject(group)))(t)
+	natstest.Check(t, system.Flush())
+	for _, p := range proxies {
+		p.Reset()
+		p.Heal()
+	}
+	for fromMonitor := false; !fromMonitor; {
+		request, err := requests.NextMsg(15 * time.Second)
+		if err != nil {
+			t.Fatalf("no monitor has sent a vote request: %v", err)
+		}
+		fromMonitor = strings.HasPrefix(request.Reply, nats.InboxPrefix)
+	}
+	awaitSettledGroup(t, srvs)
+	put(t, kv, "after")
+}
+
 // routeThroughProxy makes the server from dial the server to through a proxy. The server from
 // advertises an address on which nobody listens, so that its peers learn no way around their proxies.
 func routeThroughProxy(t *testing.T, cfgs []embedded.Config, from, to int) *natstest.Proxy {
