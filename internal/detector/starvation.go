@@ -7,9 +7,9 @@ const (
 	// for each core, and true of every fifth tick with eight, when votes begin to split repeatedly.
 	lateTickDelay = 3 * time.Millisecond
 	// A server is starved from the time when that many of its last starvationWindow ticks were late,
-	// until fewer than half as many are.
-	starvedLateTicks = 8
-	starvationWindow = 50
+	// until fewer than half as many are. The window is long so that a brief burst does not count.
+	starvedLateTicks = 16
+	starvationWindow = 100
 )
 
 // A starvationMeter tells from the delays of a server's ticks whether it is starved of CPU. It counts
