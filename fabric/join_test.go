@@ -54,7 +54,9 @@ func TestJoinTogether(t *testing.T) {
 					var wg sync.WaitGroup
 					for i := range size {
 						link := s.Link()
-						link.Delay(trip << (2 * i)) // the later one is the slower one, too
+						delay := trip << (2 * i) // the later one is the slower one, too
+						link.Delay(delay)
+						link.DelayHandshake(delay)
 						wg.Go(func() {
 							time.Sleep(time.Duration(i) * apart)
 							n, err := Join(t.Context(), Config{Cluster: "c", PID: PID(fmt.Sprint("n", i)), NATS: []nats.Option{nats.InProcessServer(link)}})

@@ -147,6 +147,7 @@ func TestPassiveJoinIsQuickWithHighLatency(t *testing.T) {
 		await(t, a, "a")
 		link := s.Link()
 		link.Delay(trip)
+		link.DelayHandshake(trip)
 		began := time.Now()
 		p, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", Passive: true, NATS: link.Options(), Logger: natstest.Logger(t, "p")})
 		natstest.Check(t, err)

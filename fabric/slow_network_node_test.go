@@ -113,7 +113,10 @@ func TestSlowLinks(t *testing.T) {
 	natstest.Slow(t)
 	shapes := map[string]func(*natstest.Link){
 		"2 MB a second": limitRate(2e6),
-		"300 ms":        func(l *natstest.Link) { l.Delay(300 * time.Millisecond) },
+		"300 ms": func(l *natstest.Link) {
+			l.Delay(300 * time.Millisecond)
+			l.DelayHandshake(300 * time.Millisecond)
+		},
 	}
 	for name, shape := range shapes {
 		for _, slow := range []string{"a", "b"} {

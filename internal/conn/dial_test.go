@@ -29,7 +29,7 @@ func TestReconnectAfterShortJoinDeadline(t *testing.T) {
 			nats.ReconnectHandler(func(*nats.Conn) { back <- struct{}{} }))...))
 		natstest.Check(t, err)
 		defer l.Close()
-		link.Delay(connectTimeout * 9 / 20) // a connection takes two round trips
+		link.DelayHandshake(connectTimeout * 9 / 20) // a connection takes two round trips
 		link.Kill()
 		select {
 		case <-back:
@@ -43,7 +43,7 @@ func TestReconnectAfterShortJoinDeadline(t *testing.T) {
 func TestDialEndsWithItsContext(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		link := s.Link()
-		link.Delay(time.Second)
+		link.DelayHandshake(time.Second)
 		ctx := natstest.Within(t, 300*time.Millisecond)
 		began := time.Now()
 		_, err := Dial(ctx, config(link.Options()...))

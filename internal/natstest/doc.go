@@ -28,6 +28,7 @@
 // does not advance while a goroutine waits for a mutex, so nothing may block while it holds one. But
 // nats.go holds its lock during writes and handshakes. So a [Link] accepts every byte without blocking.
 // When it is cut, it refuses new connections at once, and closes those that are in their handshake.
+// [Link.Delay] and [Link.Rate] do not apply to a handshake.
 //
 // A test in a bubble must not run in parallel with other tests of its binary that use NATS. nats.go pools
 // its timers, and using a timer from another bubble is a fatal error. [FakeTime] empties the pool before

@@ -28,13 +28,14 @@ type Link struct {
 	dial func() (net.Conn, error)
 	wg   sync.WaitGroup
 
-	mu     sync.Mutex // guards the fields below; never held while blocking
-	up     bool       // bytes to the server flow
-	down   bool       // bytes to the client flow
-	closed bool
-	delay  time.Duration
-	rate   int
-	pipes  map[*pipe]struct{}
+	mu             sync.Mutex // guards the fields below; never held while blocking
+	up             bool       // bytes to the server flow
+	down           bool       // bytes to the client flow
+	closed         bool
+	delay          time.Duration
+	rate           int
+	handshakeDelay time.Duration
+	pipes          map[*pipe]struct{}
 }
 
 var _ nats.InProcessConnProvider = (*Link)(nil)
@@ -56,8 +57,9 @@ func (l *Link) InProcessConn() (net.Conn, error) {
 		return nil, err
 	}
 	client, end := net.Pipe()
-	p := &pipe{client: end, server: srv, up: newQueue(), down: newQueue()}
+	p := &pipe{client: end, server: srv, up: newQueue("PING\r\n"), down: newQueue("PONG\r\n")}
 	p.down.delay, p.down.rate, p.up.rate = l.delay, l.rate, l.rate
+	p.down.handshakeDelay = l.handshakeDelay
 	l.pipes[p] = struct{}{}
 	l.wg.Go(func() {
 		p.run()
@@ -78,15 +80,24 @@ func (l *Link) CutReplies() { l.set(true, false) }
 // Heal lets bytes flow again, beginning with those that were held back. It accepts new connections.
 func (l *Link) Heal() { l.set(true, true) }
 
-// Delay delays what the server sends on new connections by d, so that a round trip takes d.
+// Delay delays what the server sends on new connections by d, so that a round trip takes d. The
+// delay begins after the handshake.
 func (l *Link) Delay(d time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.delay = d
 }
 
-// Rate limits each direction of new connections to that many bytes a second. The link buffers the rest
-// without limit.
+// DelayHandshake delays each of the server's two messages in a handshake by d. Nothing may use a
+// connection while it reconnects with this delay, because waiting for its lock stops fake time.
+func (l *Link) DelayHandshake(d time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.handshakeDelay = d
+}
+
+// Rate limits each direction of new connections to that many bytes a second, after the handshake.
+// The link buffers the rest without limit.
 func (l *Link) Rate(bytes int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -163,13 +174,13 @@ func (p *pipe) kill() {
 	p.server.Close()
 }
 
-// handshakeEnd is the server's last message of the handshake.
-var handshakeEnd = []byte("PONG\r\n")
-
 // A queue buffers one direction of a pipe.
 type queue struct {
 	delay time.Duration
 	rate  int // bytes a second; 0: no limit
+
+	handshakeDelay time.Duration
+	handshakeEnd   []byte // the last message of the handshake in this direction
 
 	mu            sync.Mutex // guards the fields below
 	cond          *sync.Cond // signalled when any of them changes
@@ -177,12 +188,12 @@ type queue struct {
 	held          bool // nothing leaves
 	eof           bool // nothing more will come
 	dead          bool // no byte leaves any more
-	handshakeDone bool // greeted has left
+	handshakeDone bool // handshakeEnd has left
 	head          []byte
 }
 
-func newQueue() *queue {
-	q := &queue{}
+func newQueue(handshakeEnd string) *queue {
+	q := &queue{handshakeEnd: []byte(handshakeEnd)}
 	q.cond = sync.NewCond(&q.mu)
 	return q
 }
@@ -209,12 +220,13 @@ func (q *queue) fill(from net.Conn) {
 func (q *queue) drain(to net.Conn) {
 	defer to.Close()
 	for {
-		b := q.take()
+		delay, rate := q.limits()
+		b := q.take(delay, rate)
 		if b == nil {
 			return
 		}
-		if q.rate > 0 {
-			time.Sleep(time.Duration(len(b)) * time.Second / time.Duration(q.rate))
+		if rate > 0 {
+			time.Sleep(time.Duration(len(b)) * time.Second / time.Duration(rate))
 		}
 		if _, err := to.Write(b); err != nil {
 			q.kill()
@@ -223,14 +235,24 @@ func (q *queue) drain(to net.Conn) {
 	}
 }
 
+// limits returns the delay and the rate that apply to the next bytes.
+func (q *queue) limits() (delay time.Duration, rate int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !q.handshakeDone {
+		return q.handshakeDelay, 0
+	}
+	return q.delay, q.rate
+}
+
 // take waits for bytes that may be forwarded, and returns them. It returns nil if no more will come.
-func (q *queue) take() []byte {
+func (q *queue) take(delay time.Duration, rate int) []byte {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.wait()
-	if q.delay > 0 && !q.dead {
+	if delay > 0 && !q.dead {
 		q.mu.Unlock()
-		time.Sleep(q.delay) // bytes that come in the meantime leave at the same time
+		time.Sleep(delay) // bytes that come in the meantime leave at the same time
 		q.mu.Lock()
 		q.wait()
 	}
@@ -239,12 +261,12 @@ func (q *queue) take() []byte {
 	}
 	b := q.buf
 	q.buf = nil
-	if most := max(q.rate/100, 1); q.rate > 0 && len(b) > most {
+	if most := max(rate/100, 1); rate > 0 && len(b) > most {
 		b, q.buf = b[:most], b[most:]
 	}
 	if !q.handshakeDone {
 		q.head = append(q.head, b...)
-		q.handshakeDone = bytes.Contains(q.head, handshakeEnd)
+		q.handshakeDone = bytes.Contains(q.head, q.handshakeEnd)
 		if q.handshakeDone {
 			q.head = nil
 		}

@@ -287,6 +287,48 @@ func TestLinkCutInHandshake(t *testing.T) {
 	})
 }
 
+// nats.go holds its lock during a handshake. If a slow link made the handshake wait, a goroutine
+// that uses the connection meanwhile would wait for that lock, and fake time would stop for ever.
+func TestSlowLinkLetsHandshakesPass(t *testing.T) {
+	for name, slowDown := range map[string]func(*Link){
+		"delay": func(l *Link) { l.Delay(12 * time.Millisecond) },
+		"rate":  func(l *Link) { l.Rate(1000) }, // PING and PONG have 6 bytes each
+	} {
+		RunBubble(t, name, func(t *testing.T, s *Server) {
+			link := s.Link()
+			slowDown(link)
+			began := time.Now()
+			nc := s.Connect(link.Options()...)
+			if took := time.Since(began); took != 0 {
+				t.Fatalf("the handshake took %v, want no time", took)
+			}
+
+			link.Kill()
+			synctest.Wait()
+			for !nc.IsConnected() { // takes the client's lock
+				time.Sleep(time.Millisecond)
+			}
+
+			time.Sleep(700 * time.Millisecond) // the INFO that follows the handshake arrives
+			if got, want := Must(nc.RTT())(t), 12*time.Millisecond; got != want {
+				t.Errorf("a round trip took %v, want %v", got, want)
+			}
+		})
+	}
+}
+
+func TestLinkDelayHandshake(t *testing.T) {
+	Bubble(t, func(t *testing.T, s *Server) {
+		link := s.Link()
+		link.DelayHandshake(10 * time.Millisecond)
+		began := time.Now()
+		Flush(t, s.Connect(link.Options()...))
+		if got, want := time.Since(began), 20*time.Millisecond; got != want {
+			t.Errorf("a handshake and a flush took %v, want %v", got, want)
+		}
+	})
+}
+
 func TestStart(t *testing.T) {
 	s := Start(t)
 	nc := s.Connect(FastOptions()...)
