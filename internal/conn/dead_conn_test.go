@@ -21,12 +21,13 @@ func TestCheckServer(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		inProcess bool
+		roundTrip time.Duration
 		fault     func(*Conn, *natstest.Link)
 		want      bool // the socket is closed
 	}{
 		{name: "healthy", fault: func(*Conn, *natstest.Link) {}},
 		{name: "silent", fault: func(_ *Conn, l *natstest.Link) { l.Cut() }, want: true},
-		{name: "slow", fault: func(_ *Conn, l *natstest.Link) { l.Delay(checkTime * 9 / 10) }},
+		{name: "slow", roundTrip: checkTime * 9 / 10, fault: func(*Conn, *natstest.Link) {}},
 		{name: "in this process", inProcess: true, fault: func(_ *Conn, l *natstest.Link) { l.Cut() }},
 		{name: "backpressure", fault: func(c *Conn, _ *natstest.Link) {
 			full := make(chan *nats.Msg, GateCap)
@@ -39,6 +40,7 @@ func TestCheckServer(t *testing.T) {
 	} {
 		natstest.RunBubble(t, c.name, func(t *testing.T, s *natstest.Server) {
 			link := s.Link()
+			link.Delay(c.roundTrip)
 			cfg := config(nats.SetCustomDialer(linkDialer{link}))
 			cfg.URL = "127.0.0.1:1"
 			if c.inProcess {
