@@ -288,7 +288,7 @@ func TestLinkCutInHandshake(t *testing.T) {
 }
 
 // nats.go holds its lock during a handshake. If a slow link made the handshake wait, a goroutine
-// that uses the connection meanwhile would wait for that lock, and fake time would stop for ever.
+// that uses the connection meanwhile would wait for that lock, and fake time would stop forever.
 func TestSlowLinkLetsHandshakesPass(t *testing.T) {
 	for name, slowDown := range map[string]func(*Link){
 		"delay": func(l *Link) { l.Delay(12 * time.Millisecond) },
