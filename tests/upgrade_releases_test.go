@@ -39,6 +39,7 @@ var releases = []*release{
 	{version: "0.4.0", commit: "8f35076f9936c72a8688a9f1429e9adbe305095c", level: 4},
 	{version: "0.5.0", commit: "27860fe36e9a7d61d9dfdd657df6ed6bbd2ffdfd", level: 5},
 	{version: "0.6.0", commit: "1204624fb55ca22435659c9d30cfc7d4dff52e16", level: 6},
+	{version: "0.7.0", commit: "38743e36084ecfd775ecaafd87314ca1e68d8858", level: 6},
 } // end of releases
 
 var (

@@ -69,3 +69,11 @@ func TestGoldenLevel6Claims(t *testing.T) {
 	g.JSON("pid-lease", encode(PIDRecord{State: stateHeld, LeaseMS: 120_000}))
 	g.JSON("waiting-priorities", encode(ClaimRecord{State: stateHeld, WaitingPriorities: []int{100, 0}}))
 }
+
+// TestGoldenSessionWithoutServices checks the field that release 0.7.0 has added to sessions.
+func TestGoldenSessionWithoutServices(t *testing.T) {
+	g := natstest.OpenGolden(t, "level6/services.txt")
+	if stored := g.JSON("no-services", encode(moreFields{NoServices: true})); !NoServicesIn(stored) {
+		t.Errorf("NoServicesIn(%s) = false, want true", stored)
+	}
+}
