@@ -178,7 +178,7 @@ func (a adminConn) repair(ctx context.Context, replicas int, dry bool) (changes 
 	if err != nil {
 		return changes, err
 	}
-	found, err = a.bucket.RepairRecorder(ctx, replicas, dry) // the history comes last, because nothing depends on it
+	found, err = a.bucket.History().Repair(ctx, replicas, dry) // the history comes last, because nothing depends on it
 	return append(changes, bucketChanges(found)...), err
 }
 
@@ -266,7 +266,7 @@ func (a adminConn) alivePIDs(ctx context.Context) (map[string]bool, error) {
 //
 // This is an administration function, which "fabric-node fabric edit --history" also offers.
 func Record(ctx context.Context, cfg Config, bytes int64) error {
-	return withAdminConn(ctx, cfg, "record", nil, func(a adminConn) error { return a.bucket.EnsureRecorder(ctx, bytes) })
+	return withAdminConn(ctx, cfg, "record", nil, func(a adminConn) error { return a.bucket.History().Ensure(ctx, bytes) })
 }
 
 // Lengthen makes the fabric allow leases as long as lease. Running members and jobs are not affected. If a

@@ -100,7 +100,7 @@ func History(ctx context.Context, since time.Time, cfg Config) iter.Seq2[Event, 
 
 // historyError is like publicError, and also maps the recorder's errors.
 func (r *reader) historyError(err error) error {
-	if errors.Is(err, kv.ErrNoRecorder) {
+	if errors.Is(err, kv.ErrNoHistory) {
 		return fmt.Errorf("%w: %s/%s", ErrNoHistory, r.cfg.Cluster, r.cfg.Env)
 	}
 	return fmt.Errorf("history of %s/%s: %w", r.cfg.Cluster, r.cfg.Env, publicError(err))
@@ -189,8 +189,8 @@ func (r *reader) streamEvents(ctx context.Context, since time.Time, yield func(E
 		return err
 	}
 	for seq := uint64(0); ; {
-		some, err := r.bucket.After(ctx, seq, since)
-		if err != nil && (!r.cfg.Follow || ctx.Err() != nil || errors.Is(err, kv.ErrNoRecorder)) {
+		some, err := r.bucket.History().After(ctx, seq, since)
+		if err != nil && (!r.cfg.Follow || ctx.Err() != nil || errors.Is(err, kv.ErrNoHistory)) {
 			return err
 		}
 		for _, p := range some {
@@ -241,7 +241,7 @@ func (r *reader) addCurrentState(ctx context.Context, b *historyBuilder) {
 // state has the records that were current according to the recorder; the result has those that really were.
 func (r *reader) applyDelayedRecords(ctx context.Context, b *historyBuilder, moment time.Time, state []kv.Past) ([]kv.Past, error) {
 	for seq, more := uint64(0), true; more; {
-		batch, err := r.bucket.After(ctx, seq, moment)
+		batch, err := r.bucket.History().After(ctx, seq, moment)
 		if err != nil {
 			return nil, err
 		}
@@ -273,7 +273,7 @@ func (r *reader) applyLaterRecords(ctx context.Context, b *historyBuilder, momen
 	more := false // there are records beyond the horizon
 	for _, pattern := range []string{bucketkey.AllLapses, bucketkey.AllClaims} {
 		for seq, first := uint64(0), true; ; {
-			some, err := r.bucket.AfterOf(ctx, pattern, seq, moment)
+			some, err := r.bucket.History().AfterOf(ctx, pattern, seq, moment)
 			if err != nil {
 				return err
 			}
@@ -375,7 +375,7 @@ func (r *reader) loadDepartedClaims(ctx context.Context, s *snapshot) error {
 		}
 	}
 	slices.Sort(keys)
-	claims, err := r.bucket.Last(ctx, s.now, slices.Compact(keys)...)
+	claims, err := r.bucket.History().Last(ctx, s.now, slices.Compact(keys)...)
 	s.claims = map[string]kv.Entry{}
 	for _, p := range claims {
 		s.claims[bucketkey.PIDOf(p.Key)] = p.Entry

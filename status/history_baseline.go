@@ -29,7 +29,7 @@ type baseline struct {
 }
 
 func (r *reader) newBaseline(ctx context.Context, moment time.Time) (*baseline, error) {
-	oldest, err := r.bucket.FirstRecorded(ctx, ">")
+	oldest, err := r.bucket.History().First(ctx, ">")
 	empty := errors.Is(err, kv.ErrNotRecorded) // all records may have expired
 	if err != nil && !empty {
 		return nil, err
@@ -41,14 +41,14 @@ func (r *reader) newBaseline(ctx context.Context, moment time.Time) (*baseline, 
 // read returns the records of the keys that match the patterns, oldest first. If there are none, the
 // error is [kv.ErrNotRecorded].
 func (l *baseline) read(ctx context.Context, patterns ...string) ([]kv.Past, error) {
-	recorded, err := l.bucket.Last(ctx, l.moment, patterns...)
+	recorded, err := l.bucket.History().Last(ctx, l.moment, patterns...)
 	if !l.truncated || err != nil && !errors.Is(err, kv.ErrNotRecorded) {
 		return recorded, err
 	}
 
 	current := make([][]kv.Entry, len(patterns))
 	listErr := kv.Each(ctx, len(patterns), func(ctx context.Context, i int) (err error) {
-		current[i], err = l.bucket.BulkList(ctx, patterns[i])
+		current[i], err = l.bucket.Bulk().List(ctx, patterns[i])
 		return err
 	})
 	if listErr != nil {
@@ -85,7 +85,7 @@ func (l *baseline) hadEnded(ctx context.Context, pid string) (bool, error) {
 		return false, nil
 	}
 
-	first, err := l.bucket.FirstRecorded(ctx, bucketkey.PIDClaim(pid))
+	first, err := l.bucket.History().First(ctx, bucketkey.PIDClaim(pid))
 	if errors.Is(err, kv.ErrNotRecorded) {
 		return true, nil
 	}
@@ -109,7 +109,7 @@ func (l *baseline) unknownParts(ctx context.Context) ([]Unread, error) {
 		if part == "" || isFirstRecord(e) {
 			return nil
 		}
-		first, err := l.bucket.FirstRecorded(ctx, e.Key)
+		first, err := l.bucket.History().First(ctx, e.Key)
 		if err != nil && !errors.Is(err, kv.ErrNotRecorded) {
 			return err
 		}

@@ -88,7 +88,7 @@ func (r *reader) allStoreFollowers(ctx context.Context, s *snapshot) (bool, erro
 			keys = append(keys, bucketkey.PIDClaim(bucketkey.PIDOf(key)), key)
 		}
 	}
-	entries, err := r.bucket.BulkGet(ctx, keys, bucketkey.AllPIDClaims, bucketkey.AllSessions)
+	entries, err := r.bucket.Bulk().Get(ctx, keys, bucketkey.AllPIDClaims, bucketkey.AllSessions)
 	if err != nil {
 		return false, err
 	}

@@ -13,7 +13,7 @@ import (
 
 // readOverdueWork returns the records that list overdue work, in the order of their PIDs.
 func (r *reader) readOverdueWork(ctx context.Context) (records []overduerecord.Record, err error) {
-	entries, err := r.bucket.BulkList(ctx, bucketkey.OverdueWork("*"))
+	entries, err := r.bucket.Bulk().List(ctx, bucketkey.OverdueWork("*"))
 	for _, e := range entries {
 		if record, ok := overduerecord.Parse(e); ok && len(record.Work) > 0 {
 			records = append(records, record)

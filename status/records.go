@@ -24,11 +24,11 @@ type recordCache struct {
 }
 
 func newRecordCache(b *kv.Bucket) *recordCache {
-	values := func(name string) *kv.BulkCache { return b.NewBulkCache(bucketkey.ElectionValue("*", name), nil) }
+	values := func(name string) *kv.BulkCache { return b.Bulk().NewCache(bucketkey.ElectionValue("*", name), nil) }
 	return &recordCache{
 		bucket:      b,
-		views:       b.NewBulkCache(bucketkey.AllViews, nil),
-		elections:   b.NewBulkCache(bucketkey.AllElections, func(e kv.Entry) bool { return !lease.IsDeletedClaim(e) }),
+		views:       b.Bulk().NewCache(bucketkey.AllViews, nil),
+		elections:   b.Bulk().NewCache(bucketkey.AllElections, func(e kv.Entry) bool { return !lease.IsDeletedClaim(e) }),
 		jobs:        values(electionrecord.JobValue),
 		pauses:      values(electionrecord.PauseValue),
 		preemptions: values(electionrecord.PreemptionValue),

@@ -23,7 +23,7 @@ func (r *reader) addLosses(ctx context.Context, f *Fabric) error {
 	for _, s := range f.Streams {
 		keys = append(keys, consumerecord.AuditKey(s.Group), consumerecord.DismissalKey(s.Group), consumerecord.ResetKey(s.Group))
 	}
-	entries, err := r.bucket.BulkGet(ctx, keys, consumerecord.AuditKey("*"), consumerecord.DismissalKey("*"), consumerecord.ResetKey("*"))
+	entries, err := r.bucket.Bulk().Get(ctx, keys, consumerecord.AuditKey("*"), consumerecord.DismissalKey("*"), consumerecord.ResetKey("*"))
 	if err != nil {
 		return err
 	}

@@ -99,7 +99,7 @@ func (r *reader) guestsToAsk(ctx context.Context, f *Fabric) (pids []fabric.PID)
 	if f.Coordinator.Current || !slices.ContainsFunc(f.Jobs, func(j Job) bool { return j.NoHost || j.awaitsResume() }) {
 		return nil
 	}
-	claims, _ := r.bucket.BulkList(ctx, bucketkey.AllPIDClaims) // on an error, only the members are asked
+	claims, _ := r.bucket.Bulk().List(ctx, bucketkey.AllPIDClaims) // on an error, only the members are asked
 	slices.SortFunc(claims, func(a, b kv.Entry) int { return cmp.Compare(b.Rev, a.Rev) })
 	for _, e := range claims {
 		claim, err := lease.ParsePID(e)

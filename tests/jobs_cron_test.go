@@ -125,7 +125,7 @@ func TestHistoryOfAJobIsSmall(t *testing.T) {
 	}
 	got, want := map[string]int{}, map[string]int{"c.p.a": 3 * 2, "c.p.b": 2, "c.e.nightly": 3*2 + 2}
 	until(t, func() error {
-		records := natstest.Must(c.bucket.After(t.Context(), 1, time.Time{}))(t)
+		records := natstest.Must(c.bucket.History().After(t.Context(), 1, time.Time{}))(t)
 		clear(got)
 		first := slices.IndexFunc(records, func(r kv.Past) bool { return r.Key == "c.p.a" })
 		for _, r := range records[max(first, 0):] {

@@ -69,7 +69,7 @@ func cronHostsAt(t *testing.T, url string) *cronHosts {
 	// The server begins to record a new fabric after up to 200 ms, and would miss a run that is over by then.
 	c.bucket = inside.Host(node).Session.Bucket()
 	until(t, func() error {
-		records, err := c.bucket.After(t.Context(), 1, time.Time{})
+		records, err := c.bucket.History().After(t.Context(), 1, time.Time{})
 		return errorUnless(len(records) > 0, "nothing is recorded: %v", err)
 	})
 	return c

@@ -13,7 +13,7 @@ import (
 // ListCandidates returns the sorted names of the groups that have a start record or a cursor.
 // Deleted groups cost it no request each.
 func ListCandidates(ctx context.Context, bucket *kv.Bucket) ([]string, error) {
-	starts, err := bucket.BulkList(ctx, StartKey("*"))
+	starts, err := bucket.Bulk().List(ctx, StartKey("*"))
 	if err != nil {
 		return nil, err
 	}
@@ -25,7 +25,7 @@ func ListCandidates(ctx context.Context, bucket *kv.Bucket) ([]string, error) {
 	}
 
 	// Release 0.2.0 stores no start record, so any other balance group may have cursors.
-	claims, err := bucket.BulkList(ctx, bucketkey.AllGroupClaims)
+	claims, err := bucket.Bulk().List(ctx, bucketkey.AllGroupClaims)
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func BulkReadGroups(ctx context.Context, bucket *kv.Bucket, groups []string) (ma
 		return nil, err
 	}
 
-	entries, err := bucket.BulkGet(ctx, keys, valuePatterns(groups)...)
+	entries, err := bucket.Bulk().Get(ctx, keys, valuePatterns(groups)...)
 	byName := map[string]Group{}
 	for _, g := range ParseGroups(entries) {
 		byName[g.Name] = g

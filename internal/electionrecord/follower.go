@@ -70,12 +70,12 @@ func ListFollowers(ctx context.Context, b *kv.Bucket, job string, now time.Time)
 
 // BulkListFollowers is [ListFollowers] for observers.
 func BulkListFollowers(ctx context.Context, b *kv.Bucket, job string, now time.Time) ([]Follower, error) {
-	entries, err := b.BulkList(ctx, bucketkey.JobFollower("*", job))
+	entries, err := b.Bulk().List(ctx, bucketkey.JobFollower("*", job))
 	if err != nil {
 		return nil, err
 	}
 	return followersOf(entries, now, func(keys []string) ([]kv.Entry, error) {
-		return b.BulkGet(ctx, keys, bucketkey.AllPIDClaims, bucketkey.AllSessions)
+		return b.Bulk().Get(ctx, keys, bucketkey.AllPIDClaims, bucketkey.AllSessions)
 	})
 }
 

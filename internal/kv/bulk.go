@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -13,9 +14,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 )
 
-// The bulk read fetches thousands of records with a few requests, through a temporary consumer. It is
-// only for observers: any replica may serve it, and no role's permissions include it. So no decision
-// about a lease may depend on it, and each use falls back to reading key by key.
+// A BulkReader fetches thousands of records with a few requests, through a temporary consumer. It
+// is only for observers: any replica may serve it, and no role's permissions include it. So no
+// decision about a lease may depend on it, and each use falls back to reading key by key.
+type BulkReader struct {
+	b       *Bucket
+	retryAt atomic.Pointer[time.Time] // no bulk read is tried before then; nil if none has failed
+}
+
+// Bulk returns the bucket's reader for observers.
+func (b *Bucket) Bulk() *BulkReader { return b.bulk }
 
 const (
 	// minBulkRecords is the fewest records that are worth a consumer, whose creation is a write to
@@ -31,42 +39,42 @@ const (
 	deniedBulkRetryDelay = 24 * time.Hour
 )
 
-// BulkList is [Bucket.List] for observers. The entries are sorted by key.
-func (b *Bucket) BulkList(ctx context.Context, pattern string) ([]Entry, error) {
-	return b.NewBulkCache(pattern, nil).List(ctx)
+// List is [Bucket.List] for observers. The entries are sorted by key.
+func (r *BulkReader) List(ctx context.Context, pattern string) ([]Entry, error) {
+	return r.NewCache(pattern, nil).List(ctx)
 }
 
-// BulkSample is [Bucket.BulkList] at a bounded cost: that of limit requests. unread is the number of
+// Sample is [BulkReader.List] at a bounded cost: that of limit requests. unread is the number of
 // keys that it has left out. Successive calls read the same sample.
-func (b *Bucket) BulkSample(ctx context.Context, pattern string, limit int) (entries []Entry, unread int, err error) {
-	count, err := b.countKeys(ctx, pattern)
+func (r *BulkReader) Sample(ctx context.Context, pattern string, limit int) (entries []Entry, unread int, err error) {
+	count, err := r.b.countKeys(ctx, pattern)
 	if err != nil || count.Total == 0 {
 		return nil, 0, err
 	}
 
 	if count.Total >= minBulkRecords && count.Total/bulkRecordsPerGet <= limit {
 		byKey := map[string]Entry{}
-		if _, done := b.readBulk(ctx, pattern, 0, count.State.Last, func(e Entry) { byKey[e.Key] = e }); done {
+		if _, done := r.read(ctx, pattern, 0, count.State.Last, func(e Entry) { byKey[e.Key] = e }); done {
 			return sortedRecords(slices.Collect(maps.Values(byKey))), 0, nil
 		}
 	}
 
-	l, err := b.keys(ctx, pattern)
+	l, err := r.b.keys(ctx, pattern)
 	if err != nil {
 		return nil, 0, err
 	}
 	slices.Sort(l.keys)
 	sample := l.keys[:min(len(l.keys), limit)]
-	entries, err = b.GetAll(ctx, sample)
+	entries, err = r.b.GetAll(ctx, sample)
 	return sortedRecords(entries), len(l.keys) - len(sample), err
 }
 
-// BulkGet is [Bucket.GetAll] for observers. It reads each of patterns in bulk if that is cheaper than
+// Get is [Bucket.GetAll] for observers. It reads each of patterns in bulk if that is cheaper than
 // a request for each of the keys that match it. The only wildcard in patterns is "*".
-func (b *Bucket) BulkGet(ctx context.Context, keys []string, patterns ...string) ([]Entry, error) {
+func (r *BulkReader) Get(ctx context.Context, keys []string, patterns ...string) ([]Entry, error) {
 	byKey := make(map[string]Entry, len(keys))
 	for _, pattern := range patterns {
-		found, err := b.getMatching(ctx, keys, pattern)
+		found, err := r.getMatching(ctx, keys, pattern)
 		if err != nil {
 			return nil, err
 		}
@@ -77,7 +85,7 @@ func (b *Bucket) BulkGet(ctx context.Context, keys []string, patterns ...string)
 	err := eachLimited(ctx, len(keys), maxObserverReads, func(ctx context.Context, i int) (err error) {
 		e, found := byKey[keys[i]]
 		if !found {
-			e, err = b.Get(ctx, keys[i])
+			e, err = r.b.Get(ctx, keys[i])
 		}
 		entries[i] = e
 		return err
@@ -90,7 +98,7 @@ func (b *Bucket) BulkGet(ctx context.Context, keys []string, patterns ...string)
 
 // getMatching reads those of keys that match pattern in bulk. It returns nil if they are to be read
 // one by one instead.
-func (b *Bucket) getMatching(ctx context.Context, keys []string, pattern string) (map[string]Entry, error) {
+func (r *BulkReader) getMatching(ctx context.Context, keys []string, pattern string) (map[string]Entry, error) {
 	tokens := strings.Split(pattern, ".")
 	matches := func(want, got string) bool { return want == "*" || want == got }
 	wanted := map[string]Entry{}
@@ -103,7 +111,7 @@ func (b *Bucket) getMatching(ctx context.Context, keys []string, pattern string)
 		return nil, nil
 	}
 
-	count, err := b.countKeys(ctx, pattern)
+	count, err := r.b.countKeys(ctx, pattern)
 	if err != nil || count.Total/bulkRecordsPerGet > len(wanted) {
 		return nil, err
 	}
@@ -116,24 +124,24 @@ func (b *Bucket) getMatching(ctx context.Context, keys []string, pattern string)
 			wanted[e.Key] = e
 		}
 	}
-	if _, done := b.readBulk(ctx, pattern, 0, count.State.Last, keep); !done {
+	if _, done := r.read(ctx, pattern, 0, count.State.Last, keep); !done {
 		return nil, nil
 	}
 	return wanted, nil
 }
 
-// readBulk calls visit with the records and delete markers that match pattern, from the revision
+// read calls visit with the records and delete markers that match pattern, from the revision
 // first on. A later call for the same key has a newer record. last is a recent revision of the
 // bucket. Unless done is set, records after the revision reached are missing, and the caller must
 // read key by key.
-func (b *Bucket) readBulk(ctx context.Context, pattern string, first, last uint64, visit func(Entry)) (reached uint64, done bool) {
+func (r *BulkReader) read(ctx context.Context, pattern string, first, last uint64, visit func(Entry)) (reached uint64, done bool) {
 	reached = max(first, 1) - 1
-	if retryAt := b.bulkRetryAt.Load(); retryAt != nil && time.Now().Before(*retryAt) {
+	if retryAt := r.retryAt.Load(); retryAt != nil && time.Now().Before(*retryAt) {
 		return reached, false
 	}
 
 	heads := map[string]pagedHead{}
-	err := b.consume(ctx, pattern, first, last, func(e Entry, h nats.Header) {
+	err := r.consume(ctx, pattern, first, last, func(e Entry, h nats.Header) {
 		reached = e.Rev
 		switch line := h.Get(headerPages); {
 		case bucketkey.IsPage(e.Key):
@@ -145,7 +153,7 @@ func (b *Bucket) readBulk(ctx context.Context, pattern string, first, last uint6
 		}
 	})
 	if err == nil {
-		err = b.joinHeads(ctx, pattern, first, last, heads, visit)
+		err = r.joinHeads(ctx, pattern, first, last, heads, visit)
 	}
 	if err == nil {
 		return reached, true
@@ -155,19 +163,19 @@ func (b *Bucket) readBulk(ctx context.Context, pattern string, first, last uint6
 		reached = min(reached, head.Rev-1)
 	}
 	if ctx.Err() == nil {
-		b.suspendBulkReads(err)
+		r.suspend(err)
 	}
 	return reached, false
 }
 
-// suspendBulkReads makes the handle read key by key for a while, because a bulk read has failed.
-func (b *Bucket) suspendBulkReads(err error) {
+// suspend makes the handle read key by key for a while, because a bulk read has failed.
+func (r *BulkReader) suspend(err error) {
 	delay := bulkRetryDelay
 	if errors.Is(err, ErrPermission) {
 		delay = deniedBulkRetryDelay
 	}
-	b.bulkRetryAt.Store(new(time.Now().Add(delay)))
-	b.logger.Debug("cannot read in bulk: reading key by key", "err", err)
+	r.retryAt.Store(new(time.Now().Add(delay)))
+	r.b.logger.Debug("cannot read in bulk: reading key by key", "err", err)
 }
 
 // A pagedHead is a record whose pages have not been read yet.
@@ -176,12 +184,12 @@ type pagedHead struct {
 	pagesHeader string
 }
 
-// joinHeads calls visit with the whole record of each head. The other arguments are those of readBulk.
-func (b *Bucket) joinHeads(ctx context.Context, pattern string, first, last uint64, heads map[string]pagedHead, visit func(Entry)) error {
+// joinHeads calls visit with the whole record of each head. The other arguments are those of read.
+func (r *BulkReader) joinHeads(ctx context.Context, pattern string, first, last uint64, heads map[string]pagedHead, visit func(Entry)) error {
 	pages := map[string][]byte{}
 	if 2*len(heads) >= minBulkRecords { // each would take at least two requests
 		keep := func(e Entry, _ nats.Header) { pages[e.Key] = e.Value }
-		if err := b.consume(ctx, bucketkey.PagesOf(pattern), first, last, keep); err != nil {
+		if err := r.consume(ctx, bucketkey.PagesOf(pattern), first, last, keep); err != nil {
 			return err
 		}
 	}
@@ -196,7 +204,7 @@ func (b *Bucket) joinHeads(ctx context.Context, pattern string, first, last uint
 		visit(e)
 	}
 
-	entries, err := b.GetAll(ctx, incomplete)
+	entries, err := r.b.GetAll(ctx, incomplete)
 	for _, e := range entries {
 		visit(e)
 	}

@@ -53,13 +53,13 @@ type recordCopy struct {
 	records map[string]Entry  // those that have a value and are kept
 }
 
-// NewBulkCache returns an empty cache. If keep is not nil, the records that it rejects count as
+// NewCache returns an empty cache. If keep is not nil, the records that it rejects count as
 // deleted, and their values take no memory.
-func (b *Bucket) NewBulkCache(pattern string, keep func(Entry) bool) *BulkCache {
+func (r *BulkReader) NewCache(pattern string, keep func(Entry) bool) *BulkCache {
 	if keep == nil {
 		keep = func(Entry) bool { return true }
 	}
-	return &BulkCache{b: b, pattern: pattern, keep: keep, sem: make(chan struct{}, 1)}
+	return &BulkCache{b: r.b, pattern: pattern, keep: keep, sem: make(chan struct{}, 1)}
 }
 
 // List returns all records, sorted by key. The caller must not change their values.
@@ -202,7 +202,7 @@ func (c *BulkCache) update(ctx context.Context, count subjectsInfo) (current boo
 // readBulk reads the records from the revision first on, and reports whether that was possible. It
 // returns an error only if ctx has ended. The next update then continues where it has stopped.
 func (c *BulkCache) readBulk(ctx context.Context, first uint64, count subjectsInfo) (done bool, err error) {
-	reached, done := c.b.readBulk(ctx, c.pattern, first, count.State.Last, c.store)
+	reached, done := c.b.bulk.read(ctx, c.pattern, first, count.State.Last, c.store)
 	if done {
 		c.copy.rev = max(reached, count.State.Last)
 		return true, nil

@@ -51,14 +51,14 @@ type bulkConsumer struct {
 // consume calls visit with the records that match pattern, from the revision first on and in order.
 // It includes delete markers, and does not join pages. Its result is at least as new as the revision
 // last. If a key is rewritten meanwhile, visit may get both records.
-func (b *Bucket) consume(ctx context.Context, pattern string, first, last uint64, visit func(Entry, nats.Header)) error {
-	inbox, err := b.nc.SubscribeSync(b.nc.NewInbox())
+func (r *BulkReader) consume(ctx context.Context, pattern string, first, last uint64, visit func(Entry, nats.Header)) error {
+	inbox, err := r.b.nc.SubscribeSync(r.b.nc.NewInbox())
 	if err != nil {
 		return err
 	}
 	defer inbox.Unsubscribe()
 
-	c := bulkConsumer{b: b, pattern: pattern, inbox: inbox, visit: visit, rev: max(first, 1) - 1}
+	c := bulkConsumer{b: r.b, pattern: pattern, inbox: inbox, visit: visit, rev: max(first, 1) - 1}
 	if err := c.create(ctx); err != nil {
 		return err
 	}

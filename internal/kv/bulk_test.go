@@ -98,7 +98,7 @@ func TestBulkCache(t *testing.T) {
 			observer := newObserver(t, nc, domain)
 			open(t, writer)
 			open(t, observer) // waits for the leaf node's link
-			cache := observer.NewBulkCache(bulkPattern, nil)
+			cache := observer.Bulk().NewCache(bulkPattern, nil)
 
 			check := func(step string, maxInBulk, maxByKey uint64) {
 				t.Helper()
@@ -122,11 +122,11 @@ func TestBulkCache(t *testing.T) {
 				some = append(some, bulkKey(4*i+2))
 			}
 			before := nc.Stats().OutMsgs
-			selected := natstest.Must(observer.NewBulkCache(bulkPattern, nil).Select(t.Context(), some))(t)
+			selected := natstest.Must(observer.Bulk().NewCache(bulkPattern, nil).Select(t.Context(), some))(t)
 			if requests := nc.Stats().OutMsgs - before; len(selected) != 100 || requests > 101 {
 				t.Errorf("Select read %d records with %d requests, want 100 with at most 101", len(selected), requests)
 			}
-			for i, e := range natstest.Must(observer.BulkGet(t.Context(), append(some, "c.e.absent"), bulkPattern))(t) {
+			for i, e := range natstest.Must(observer.Bulk().Get(t.Context(), append(some, "c.e.absent"), bulkPattern))(t) {
 				if exists := i < len(some); exists != (e.Value != nil) || exists && e.Key != some[i] {
 					t.Errorf("BulkGet: entry %d is %s with %q", i, e.Key, e.Value)
 				}
@@ -148,7 +148,7 @@ func TestBulkCache(t *testing.T) {
 func TestBulkCacheDropsExpiredRecords(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b, _, _ := opened(t, s)
-		cache := b.NewBulkCache(bulkPattern, nil)
+		cache := b.Bulk().NewCache(bulkPattern, nil)
 		natstest.Must(b.Put(t.Context(), kv.Write{Key: "c.e.brief", Value: []byte("x"), TTL: time.Second}))(t)
 		natstest.Must(cache.List(t.Context()))(t)
 
@@ -171,7 +171,7 @@ func TestBulkCacheContinuesAfterATimeout(t *testing.T) {
 			}
 			link := s.Link()
 			link.Rate(2 << 20)
-			cache := newObserver(t, s.Connect(nats.InProcessServer(link)), "").NewBulkCache(bulkPattern, nil)
+			cache := newObserver(t, s.Connect(nats.InProcessServer(link)), "").Bulk().NewCache(bulkPattern, nil)
 
 			for call := range 10 {
 				got, err := cache.List(within(t, 700*time.Millisecond))
@@ -200,7 +200,7 @@ func TestBulkListWithoutRoomForAConsumer(t *testing.T) {
 		})
 		b, _, _ := opened(t, s, func(c *kv.Config) { c.Domain = natstest.RelayDomain })
 		writeKeys(t, b, 0, 70)
-		wantRecords(t, "BulkList", natstest.Must(b.BulkList(t.Context(), bulkPattern))(t), b)
+		wantRecords(t, "BulkList", natstest.Must(b.Bulk().List(t.Context(), bulkPattern))(t), b)
 	})
 }
 
@@ -212,7 +212,7 @@ func TestBulkListGivesUpOnItsConsumerEarly(t *testing.T) {
 		writeKeys(t, b, 0, 70)
 
 		began := time.Now()
-		got := natstest.Must(b.BulkList(t.Context(), bulkPattern))(t)
+		got := natstest.Must(b.Bulk().List(t.Context(), bulkPattern))(t)
 		if took := time.Since(began); took > 600*time.Millisecond {
 			t.Errorf("BulkList took %v, want about 500 ms", took)
 		}
@@ -228,7 +228,7 @@ func TestBulkListOverASlowLink(t *testing.T) {
 		link.Delay(700 * time.Millisecond)
 		nc := s.Connect(nats.InProcessServer(link))
 
-		got := natstest.Must(newHandle(t, nc).BulkList(t.Context(), bulkPattern))(t)
+		got := natstest.Must(newHandle(t, nc).Bulk().List(t.Context(), bulkPattern))(t)
 		if requests := nc.Stats().OutMsgs; requests > 10 {
 			t.Errorf("%d requests, want the few of a bulk read", requests)
 		}

@@ -64,7 +64,7 @@ func apiErrorOf(err error) *apiError {
 	return e
 }
 
-// create creates the bucket. If there is not enough space, it shrinks the recorder and retries.
+// create creates the bucket. If there is not enough space, it shrinks the history and retries.
 func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 	cfg, least := b.streamConfig(b.cfg.Replicas, time.Now()), int64(minStreamBytes)
 	if b.cfg.Bytes > 0 {
@@ -77,7 +77,7 @@ func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 	cfg, err := CreateStream(cfg, least, func(cfg jetstream.StreamConfig) error {
 		return retryBriefRefusal(ctx, cfg, func() error {
 			err := b.configure(ctx, verbCreate, cfg, info)
-			if e := apiErrorOf(err); e != nil && e.lacksStorage() && b.shrinkRecorder(ctx) {
+			if e := apiErrorOf(err); e != nil && e.lacksStorage() && b.history.shrink(ctx) {
 				err = b.configure(ctx, verbCreate, cfg, info)
 			}
 			return err

@@ -102,7 +102,7 @@ func TestCreateWithClusterName(t *testing.T) {
 func autoReplicas(c *kv.Config) { c.Replicas = 0 }
 
 // The answer to the request that makes the bucket is lost, or comes too late, as on a busy cluster. The process
-// still knows that it has made the bucket: it opens the bucket at once, and has the recorder made.
+// still knows that it has made the bucket: it opens the bucket at once, and has the history made.
 func TestCreatedWithoutAnAnswer(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc, _ := connect(t, s)
@@ -152,13 +152,13 @@ func TestCreateInTiers(t *testing.T) {
 	}
 }
 
-// The recorder leaves two streams to durable messages, and takes the size that the tier allows.
-func TestRecorderInTiers(t *testing.T) {
+// The history leaves two streams to durable messages, and takes the size that the tier allows.
+func TestHistoryInTiers(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		streams int64
 		mail    bool  // its streams exist
-		want    int64 // bytes; 0: no recorder
+		want    int64 // bytes; 0: no history
 	}{{3, false, 0}, {4, false, 8 << 20}, {4, true, 8 << 20}} {
 		at, user := natstest.Hosted(t, 1, jwt.JetStreamTieredLimits{"R1": {DiskStorage: 1 << 30, DiskMaxStreamBytes: 8 << 20, Streams: tt.streams, Consumer: -1}})
 		nc := natstest.Dial(t, at, user)
@@ -169,12 +169,12 @@ func TestRecorderInTiers(t *testing.T) {
 				api(t, nc, "STREAM.CREATE."+name, jetstream.StreamConfig{Name: name})
 			}
 		}
-		err, got := b.EnsureRecorder(t.Context(), 0), int64(0)
-		if info, err := b.InspectRecorder(t.Context()); err == nil {
+		err, got := b.History().Ensure(t.Context(), 0), int64(0)
+		if info, err := b.History().Inspect(t.Context()); err == nil {
 			got = info.Config.MaxBytes
 		}
 		if got != tt.want || (err != nil) != (tt.want == 0) {
-			t.Errorf("%+v: the recorder has %d bytes, %v", tt, got, err)
+			t.Errorf("%+v: the history has %d bytes, %v", tt, got, err)
 		}
 	}
 }

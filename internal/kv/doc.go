@@ -2,7 +2,7 @@
 // and the indices of each member.
 //
 // The package sets up the stream ([Bucket.Open]), writes records by compare-and-set ([Bucket.Put],
-// [Bucket.Settle]), reports changes ([Bucket.Watch]), and keeps a history ([Bucket.EnsureRecorder]). The packages
+// [Bucket.Settle]), reports changes ([Bucket.Watch]), and keeps a history ([History]). The packages
 // internal/lease and internal/roster define what the records mean.
 //
 // # Guarantees

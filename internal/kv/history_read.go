@@ -16,18 +16,18 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 )
 
-// ErrNoRecorder means that the bucket has no history stream.
-var ErrNoRecorder = errors.New("the bucket has no recorder")
+// ErrNoHistory means that the bucket has no history stream.
+var ErrNoHistory = errors.New("the bucket has no history")
 
-// ErrNotRecorded means that the recorder has no records of the requested time.
+// ErrNotRecorded means that the history has no records of the requested time.
 var ErrNotRecorded = errors.New("nothing is recorded of that time")
 
-// A Past is a record from the recorder. Rev is the revision that the record had in the bucket. Stored is the
+// A Past is a record from the history. Rev is the revision that the record had in the bucket. Stored is the
 // time when it was written.
 type Past struct {
 	Entry
-	Seq uint64 // its sequence number in the recorder
-	// Delayed is set if the recorder copied the record late. Stored is then the writer's estimate. Searches by time use
+	Seq uint64 // its sequence number in the history
+	// Delayed is set if the history copied the record late. Stored is then the writer's estimate. Searches by time use
 	// the time of the copy, so they find such a record after its Stored.
 	Delayed bool
 
@@ -45,8 +45,8 @@ var errTooManyKeys = errors.New("too many keys at once")
 
 // Last reads the newest record that each key had at a moment. The keys may be patterns. If more than
 // maxMultiLast keys match, Last finds only those that the bucket still has.
-func (b *Bucket) Last(ctx context.Context, at time.Time, keys ...string) ([]Past, error) {
-	all, err := b.lastOf(ctx, at, keys)
+func (h *History) Last(ctx context.Context, at time.Time, keys ...string) ([]Past, error) {
+	all, err := h.lastOf(ctx, at, keys)
 	if errors.Is(err, errTooManyKeys) {
 		var names []string
 		for _, key := range keys {
@@ -54,7 +54,7 @@ func (b *Bucket) Last(ctx context.Context, at time.Time, keys ...string) ([]Past
 				names = append(names, key)
 				continue
 			}
-			l, err := b.keys(ctx, key)
+			l, err := h.b.keys(ctx, key)
 			if err != nil {
 				return nil, err
 			}
@@ -62,7 +62,7 @@ func (b *Bucket) Last(ctx context.Context, at time.Time, keys ...string) ([]Past
 		}
 		err = ErrNotRecorded
 		for part := range slices.Chunk(names, maxMultiLast) {
-			some, partErr := b.lastOf(ctx, at, part)
+			some, partErr := h.lastOf(ctx, at, part)
 			if errors.Is(partErr, ErrNotRecorded) {
 				continue
 			}
@@ -76,18 +76,18 @@ func (b *Bucket) Last(ctx context.Context, at time.Time, keys ...string) ([]Past
 	if err != nil {
 		return nil, err
 	}
-	return all, b.joinPast(ctx, all)
+	return all, h.joinPages(ctx, all)
 }
 
-func (b *Bucket) lastOf(ctx context.Context, at time.Time, keys []string) ([]Past, error) {
+func (h *History) lastOf(ctx context.Context, at time.Time, keys []string) ([]Past, error) {
 	req := struct {
 		Last []string  `json:"multi_last"`
 		UpTo time.Time `json:"up_to_time"`
 	}{UpTo: at.UTC()}
 	for _, key := range keys {
-		req.Last = append(req.Last, "$KV."+b.cfg.Name+"."+key)
+		req.Last = append(req.Last, "$KV."+h.b.cfg.Name+"."+key)
 	}
-	all, _, err := b.readRecorder(ctx, req)
+	all, _, err := h.read(ctx, req)
 	// For a time before the first record, nats-server 2.11.0 to 2.11.3 answer with the newest records.
 	if slices.ContainsFunc(all, func(p Past) bool { return p.Stored.After(at) }) {
 		return nil, ErrNotRecorded
@@ -97,23 +97,23 @@ func (b *Bucket) lastOf(ctx context.Context, at time.Time, keys []string) ([]Pas
 
 // After reads the next records, beginning with the number seq, or at the time since if seq is 0. If it
 // returns no records, there are no more.
-func (b *Bucket) After(ctx context.Context, seq uint64, since time.Time) ([]Past, error) {
-	return b.AfterOf(ctx, ">", seq, since)
+func (h *History) After(ctx context.Context, seq uint64, since time.Time) ([]Past, error) {
+	return h.AfterOf(ctx, ">", seq, since)
 }
 
 // AfterOf is After for the keys that match pattern.
-func (b *Bucket) AfterOf(ctx context.Context, pattern string, seq uint64, since time.Time) ([]Past, error) {
+func (h *History) AfterOf(ctx context.Context, pattern string, seq uint64, since time.Time) ([]Past, error) {
 	req := struct {
 		Batch int        `json:"batch"`
 		Match string     `json:"next_by_subj"`
 		Seq   uint64     `json:"seq,omitempty"`
 		Start *time.Time `json:"start_time,omitempty"`
-	}{Batch: recordBatch, Match: "$KV." + b.cfg.Name + "." + pattern, Seq: seq}
+	}{Batch: recordBatch, Match: "$KV." + h.b.cfg.Name + "." + pattern, Seq: seq}
 	if seq == 0 {
 		req.Start = new(since.UTC())
 	}
 	for {
-		all, _, err := b.readRecorder(ctx, req)
+		all, _, err := h.read(ctx, req)
 		if errors.Is(err, ErrNotRecorded) || err == nil && len(all) == 0 {
 			return nil, nil
 		}
@@ -123,38 +123,29 @@ func (b *Bucket) AfterOf(ctx context.Context, pattern string, seq uint64, since 
 		req.Seq, req.Start = all[len(all)-1].Seq+1, nil
 		all = slices.DeleteFunc(all, func(p Past) bool { return bucketkey.IsPage(p.Key) })
 		if len(all) > 0 {
-			return all, b.joinPast(ctx, all)
+			return all, h.joinPages(ctx, all)
 		}
 	}
 }
 
-// FirstRecorded reads the oldest record that the recorder still has of the keys that match pattern.
+// First reads the oldest record that the history still has of the keys that match pattern.
 // If there is none, the error is [ErrNotRecorded].
-func (b *Bucket) FirstRecorded(ctx context.Context, pattern string) (Past, error) {
-	found, _, err := b.readRecorder(ctx, struct {
+func (h *History) First(ctx context.Context, pattern string) (Past, error) {
+	found, _, err := h.read(ctx, struct {
 		Batch int    `json:"batch"`
 		Match string `json:"next_by_subj"`
 		Seq   uint64 `json:"seq"`
-	}{Batch: 1, Match: "$KV." + b.cfg.Name + "." + pattern, Seq: 1})
+	}{Batch: 1, Match: "$KV." + h.b.cfg.Name + "." + pattern, Seq: 1})
 	if len(found) == 0 {
 		return Past{}, cmp.Or(err, ErrNotRecorded)
 	}
-	err = b.joinPast(ctx, found)
+	err = h.joinPages(ctx, found)
 	return found[0], err
 }
 
-// IdleBeforeOpen returns the time of the last write before this process opened the bucket, and the time of that
-// opening. Both are on the server's clock. They are zero if the bucket has not been opened.
-func (b *Bucket) IdleBeforeOpen() (from, to time.Time) {
-	if info := b.infoAtOpen.Load(); info != nil {
-		return info.State.LastTime, info.TimeStamp
-	}
-	return from, to
-}
-
-// joinPast completes the records that have pages. If the recorder does not have all pages of a record, the record
+// joinPages completes the records that have pages. If the history does not have all pages of a record, the record
 // counts as deleted.
-func (b *Bucket) joinPast(ctx context.Context, all []Past) error {
+func (h *History) joinPages(ctx context.Context, all []Past) error {
 	return Each(ctx, len(all), func(ctx context.Context, i int) error {
 		p := &all[i]
 		if p.pagesHeader == "" {
@@ -165,10 +156,10 @@ func (b *Bucket) joinPast(ctx context.Context, all []Past) error {
 			p.Value = nil
 			return nil
 		}
-		found, _, err := b.readRecorder(ctx, struct {
+		found, _, err := h.read(ctx, struct {
 			Last []string `json:"multi_last"`
 			UpTo uint64   `json:"up_to_seq"`
-		}{[]string{"$KV." + b.cfg.Name + "." + s.keys().All()}, p.Seq})
+		}{[]string{"$KV." + h.b.cfg.Name + "." + s.keys().All()}, p.Seq})
 		if err != nil && !errors.Is(err, ErrNotRecorded) {
 			return err
 		}
@@ -186,21 +177,21 @@ func (b *Bucket) joinPast(ctx context.Context, all []Past) error {
 	})
 }
 
-// readRecorder sends the direct get req to the recorder, which replies with one message for each record and
+// read sends the direct get req to the history, which replies with one message for each record and
 // a final status message.
-func (b *Bucket) readRecorder(ctx context.Context, req any) (all []Past, pending int, err error) {
+func (h *History) read(ctx context.Context, req any) (all []Past, pending int, err error) {
 	data, err := json.Marshal(req)
 	if err != nil {
 		return nil, 0, err
 	}
-	subject := b.api + verbDirect + recorderOf(b.cfg.Name)
-	inbox := b.nc.NewInbox()
-	sub, err := b.nc.SubscribeSync(inbox)
+	subject := h.b.api + verbDirect + h.stream
+	inbox := h.b.nc.NewInbox()
+	sub, err := h.b.nc.SubscribeSync(inbox)
 	if err != nil {
 		return nil, 0, err
 	}
 	defer sub.Unsubscribe()
-	if err := b.nc.PublishRequest(subject, inbox, data); err != nil {
+	if err := h.b.nc.PublishRequest(subject, inbox, data); err != nil {
 		return nil, 0, err
 	}
 	for {
@@ -208,19 +199,19 @@ func (b *Bucket) readRecorder(ctx context.Context, req any) (all []Past, pending
 		m, err := sub.NextMsgWithContext(try)
 		cancel()
 		if err != nil {
-			if b.cfg.Denied != nil {
-				if denied := b.cfg.Denied(subject); denied != nil {
+			if h.b.cfg.Denied != nil {
+				if denied := h.b.cfg.Denied(subject); denied != nil {
 					return nil, 0, denied
 				}
 			}
 			if errors.Is(err, nats.ErrNoResponders) {
-				err = ErrNoRecorder
+				err = ErrNoHistory
 			}
-			return nil, 0, fmt.Errorf("read the recorder of %s: %w", b.cfg.Name, err)
+			return nil, 0, fmt.Errorf("read the history of %s: %w", h.b.cfg.Name, err)
 		}
 		switch code := m.Header.Get("Status"); code {
 		case "":
-			all = append(all, b.parsePast(m))
+			all = append(all, h.parsePast(m))
 		case "204": // the end of the answer
 			pending, _ = strconv.Atoi(m.Header.Get("Nats-Num-Pending"))
 			return all, pending, nil
@@ -229,17 +220,17 @@ func (b *Bucket) readRecorder(ctx context.Context, req any) (all []Past, pending
 		case "413":
 			return nil, 0, errTooManyKeys
 		case "503":
-			return nil, 0, ErrNoRecorder
+			return nil, 0, ErrNoHistory
 		default:
-			return nil, 0, fmt.Errorf("read the recorder of %s: %s %s", b.cfg.Name, code, m.Header.Get("Description"))
+			return nil, 0, fmt.Errorf("read the history of %s: %s %s", h.b.cfg.Name, code, m.Header.Get("Description"))
 		}
 	}
 }
 
 // parsePast parses one record. Its header Nats-Stream-Source has the revision that it had in the bucket:
 // "<stream> <revision> ...".
-func (b *Bucket) parsePast(m *nats.Msg) (p Past) {
-	p.Key = strings.TrimPrefix(lastValue(m.Header, "Nats-Subject"), "$KV."+b.cfg.Name+".")
+func (h *History) parsePast(m *nats.Msg) (p Past) {
+	p.Key = strings.TrimPrefix(lastValue(m.Header, "Nats-Subject"), "$KV."+h.b.cfg.Name+".")
 	p.Seq, _ = strconv.ParseUint(lastValue(m.Header, "Nats-Sequence"), 10, 64)
 	p.Stored, _ = time.Parse(time.RFC3339Nano, lastValue(m.Header, "Nats-Time-Stamp"))
 	p.Stored, p.Delayed = writeTime(m.Header, p.Stored)

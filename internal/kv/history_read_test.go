@@ -23,10 +23,10 @@ func TestLastBeforeTheFirstRecord(t *testing.T) {
 			m.RespondMsg(&nats.Msg{Header: nats.Header{"Status": {"204"}}})
 		})
 		b := New(nc, Config{Name: "old", Logger: slog.New(slog.DiscardHandler)})
-		if all, err := b.Last(t.Context(), stored, bucketkey.Open); len(all) != 1 || err != nil {
+		if all, err := b.History().Last(t.Context(), stored, bucketkey.Open); len(all) != 1 || err != nil {
 			t.Errorf("at the time of the record: %v, %v", all, err)
 		}
-		if all, err := b.Last(t.Context(), stored.Add(-time.Hour), bucketkey.Open); !errors.Is(err, ErrNotRecorded) {
+		if all, err := b.History().Last(t.Context(), stored.Add(-time.Hour), bucketkey.Open); !errors.Is(err, ErrNotRecorded) {
 			t.Errorf("an hour before: %v, %v", all, err)
 		}
 	})

@@ -36,36 +36,36 @@ const (
 	orphanPagesTTL = time.Hour
 )
 
-// cleanUpPages removes the pages that nobody needs after a write of key has ended with rev or err. s has
+// cleanUp removes the pages that nobody needs after a write of key has ended with rev or err. s has
 // the pages of that write, or is nil.
-func (b *Bucket) cleanUpPages(ctx context.Context, key string, s *pageSet, rev uint64, err error) {
+func (p *PageStore) cleanUp(ctx context.Context, key string, s *pageSet, rev uint64, err error) {
 	switch {
 	case err == nil:
-		b.rotatePages(key, s, rev)
+		p.rotate(key, s, rev)
 	case s == nil || !s.stored || errors.Is(err, ErrUnknown):
 	case errors.Is(err, ErrRefused):
-		if err := b.deletePagesIfOrphaned(ctx, s); err != nil {
-			b.logger.Debug("cannot delete the pages of a refused write yet", "key", key, "err", err)
+		if err := p.deleteIfOrphaned(ctx, s); err != nil {
+			p.b.logger.Debug("cannot delete the pages of a refused write yet", "key", key, "err", err)
 		}
 	case notApplied(err):
-		b.deletePages(s)
+		p.delete(s)
 	}
 }
 
-// rotatePages records that the record of key with revision rev has the pages of s, or none if s is nil. The
+// rotate records that the record of key with revision rev has the pages of s, or none if s is nil. The
 // pages of the previous record are kept for its readers, until replacedPagesTTL has passed or the key is
 // written again. So a key takes at most three times the space of its value.
-func (b *Bucket) rotatePages(key string, s *pageSet, rev uint64) {
-	if last := b.swapPages(key, s, rev); last != nil {
-		b.deletePages(last)
+func (p *PageStore) rotate(key string, s *pageSet, rev uint64) {
+	if last := p.swap(key, s, rev); last != nil {
+		p.delete(last)
 	}
 }
 
-// swapPages does the bookkeeping of rotatePages, and returns the pages to remove at once, or nil.
-func (b *Bucket) swapPages(key string, s *pageSet, rev uint64) (last *pageSet) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	old := b.ownPages[key]
+// swap does the bookkeeping of rotate, and returns the pages to remove at once, or nil.
+func (p *PageStore) swap(key string, s *pageSet, rev uint64) (last *pageSet) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	old := p.own[key]
 	if s != nil {
 		s.rev, s.parts = rev, nil
 	}
@@ -73,14 +73,14 @@ func (b *Bucket) swapPages(key string, s *pageSet, rev uint64) (last *pageSet) {
 	case old != nil && old.rev > rev: // the replies arrived out of order
 		old = s
 	case s != nil:
-		b.ownPages[key], s.previous = s, old
+		p.own[key], s.previous = s, old
 	default:
-		delete(b.ownPages, key)
+		delete(p.own, key)
 	}
 	if old == nil {
 		return nil
 	}
-	old.deleteTimer = time.AfterFunc(replacedPagesTTL, func() { b.deletePages(old) })
+	old.deleteTimer = time.AfterFunc(replacedPagesTTL, func() { p.delete(old) })
 	if old.previous != nil && old.previous.deleteTimer.Stop() {
 		last = old.previous
 	}
@@ -88,17 +88,17 @@ func (b *Bucket) swapPages(key string, s *pageSet, rev uint64) (last *pageSet) {
 	return last
 }
 
-// deletePages deletes the pages of s without waiting for replies. Sweep makes up for lost deletions.
-func (b *Bucket) deletePages(s *pageSet) {
+// delete deletes the pages of s without waiting for replies. Sweep makes up for lost deletions.
+func (p *PageStore) delete(s *pageSet) {
 	for i := range s.count {
-		b.deleteUnguarded(s.pageKey(i + 1))
+		p.deleteUnguarded(s.pageKey(i + 1))
 	}
 }
 
 // deleteUnguarded deletes the record of key, without a guard.
-func (b *Bucket) deleteUnguarded(key string) {
-	if err := b.nc.PublishMsg(b.deleteMarker(key)); err != nil {
-		b.logger.Debug("cannot delete a page yet", "key", key, "err", err)
+func (p *PageStore) deleteUnguarded(key string) {
+	if err := p.b.nc.PublishMsg(p.b.deleteMarker(key)); err != nil {
+		p.b.logger.Debug("cannot delete a page yet", "key", key, "err", err)
 	}
 }
 
@@ -110,15 +110,15 @@ func (b *Bucket) deleteMarker(key string) *nats.Msg {
 	return m
 }
 
-// deletePagesIfOrphaned deletes the pages of s if their head is not stored and never can be.
-func (b *Bucket) deletePagesIfOrphaned(ctx context.Context, s *pageSet) error {
-	head, header, _, err := b.getMessage(ctx, b.lastRequest(s.key))
+// deleteIfOrphaned deletes the pages of s if their head is not stored and never can be.
+func (p *PageStore) deleteIfOrphaned(ctx context.Context, s *pageSet) error {
+	head, header, _, err := p.b.getMessage(ctx, p.b.lastRequest(s.key))
 	if now, ok := parsePageSet(s.key, header.Get(headerPages)); err != nil || ok && now.writer == s.writer && now.id == s.id {
 		return err
 	}
 	guard := head
 	if s.guard != s.key {
-		if guard, _, _, err = b.getMessage(ctx, b.lastRequest(s.guard)); err != nil {
+		if guard, _, _, err = p.b.getMessage(ctx, p.b.lastRequest(s.guard)); err != nil {
 			return err
 		}
 	}
@@ -127,30 +127,30 @@ func (b *Bucket) deletePagesIfOrphaned(ctx context.Context, s *pageSet) error {
 		return nil // the record may still be stored
 	}
 	if s.guard != s.key {
-		if err := b.confirmRevision(ctx, s.guard, guard.Rev); err != nil {
+		if err := p.confirmRevision(ctx, s.guard, guard.Rev); err != nil {
 			return err
 		}
 	}
-	if err := b.confirmRevision(ctx, s.key, head.Rev); err != nil {
+	if err := p.confirmRevision(ctx, s.key, head.Rev); err != nil {
 		return err
 	}
-	b.deletePages(s)
+	p.delete(s)
 	return nil
 }
 
 // confirmRevision returns nil if key had the revision rev at some moment during the call.
-func (b *Bucket) confirmRevision(ctx context.Context, key string, rev uint64) error {
-	_, err := b.store(ctx, b.message(Write{Key: bucketkey.Trial(b.cfg.PID), GuardKey: key, GuardRev: rev, Absent: true, TTL: time.Second}, nil))
+func (p *PageStore) confirmRevision(ctx context.Context, key string, rev uint64) error {
+	_, err := p.b.store(ctx, p.b.message(Write{Key: bucketkey.Trial(p.b.cfg.PID), GuardKey: key, GuardRev: rev, Absent: true, TTL: time.Second}, nil))
 	return err
 }
 
 // Sweep removes the pages of all processes that belong to no record and never will.
-func (b *Bucket) Sweep(ctx context.Context) error {
-	if b.cfg.PID == "" {
+func (p *PageStore) Sweep(ctx context.Context) error {
+	if p.b.cfg.PID == "" {
 		return nil
 	}
-	l, err := b.keys(ctx, bucketkey.Pages("*"))
-	if err != nil || len(l.keys) == 0 || !b.mayWritePages(ctx) {
+	l, err := p.b.keys(ctx, bucketkey.Pages("*"))
+	if err != nil || len(l.keys) == 0 || !p.mayWrite(ctx) {
 		return err
 	}
 	sets := map[string]*pageSet{}
@@ -167,9 +167,9 @@ func (b *Bucket) Sweep(ctx context.Context) error {
 		}
 		s.count = max(s.count, min(n, maxPages))
 	}
-	b.noteFirstSeen(sets)
+	p.noteFirstSeen(sets)
 	for _, s := range sets {
-		_, header, _, err := b.getMessage(ctx, b.lastRequest(s.pageKey(s.count)))
+		_, header, _, err := p.b.getMessage(ctx, p.b.lastRequest(s.pageKey(s.count)))
 		if err != nil {
 			return err
 		}
@@ -179,7 +179,7 @@ func (b *Bucket) Sweep(ctx context.Context) error {
 		}
 		s.guard = guard
 		s.guardRev, _ = strconv.ParseUint(rev, 10, 64)
-		if err := b.deletePagesIfOrphaned(ctx, s); err != nil && !errors.Is(err, ErrRefused) && !errors.Is(err, ErrBusy) {
+		if err := p.deleteIfOrphaned(ctx, s); err != nil && !errors.Is(err, ErrRefused) && !errors.Is(err, ErrBusy) {
 			return err
 		}
 	}
@@ -188,19 +188,19 @@ func (b *Bucket) Sweep(ctx context.Context) error {
 
 // noteFirstSeen records when Sweep first saw each of the page sets, which are keyed by name, and forgets
 // all others.
-func (b *Bucket) noteFirstSeen(sets map[string]*pageSet) {
+func (p *PageStore) noteFirstSeen(sets map[string]*pageSet) {
 	now, found := time.Now(), make(map[string]time.Time, len(sets))
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	for name, s := range sets {
-		s.firstSeen = cmp.Or(b.pagesFirstSeen[name], now)
+		s.firstSeen = cmp.Or(p.firstSeen[name], now)
 		found[name] = s.firstSeen
 	}
-	b.pagesFirstSeen = found
+	p.firstSeen = found
 }
 
 // SweepUntil sweeps every five minutes until ctx ends. One process of the fabric needs to do so.
-func (b *Bucket) SweepUntil(ctx context.Context) {
+func (p *PageStore) SweepUntil(ctx context.Context) {
 	tick := time.NewTicker(sweepInterval)
 	defer tick.Stop()
 	for {
@@ -209,8 +209,8 @@ func (b *Bucket) SweepUntil(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if err := b.Sweep(ctx); err != nil && ctx.Err() == nil {
-			b.logger.Debug("cannot delete unused pages yet", "err", err)
+		if err := p.Sweep(ctx); err != nil && ctx.Err() == nil {
+			p.b.logger.Debug("cannot delete unused pages yet", "err", err)
 		}
 	}
 }

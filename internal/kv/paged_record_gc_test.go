@@ -69,7 +69,7 @@ func TestSweepBesideSettle(t *testing.T) {
 func TestPagesAgeWhileTheMachineIsSuspended(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		w := Write{Key: "d.x", Value: longValue("x", 10_000)}
-		if s := openWithPages(t, s, "a").splitIntoPages(t.Context(), w); s.startedAt != s.startedAt.Round(0) {
+		if s := openWithPages(t, s, "a").pages.split(t.Context(), w); s.startedAt != s.startedAt.Round(0) {
 			t.Errorf("the age of pages counts from %v, which is on the monotonic clock", s.startedAt)
 		}
 	})

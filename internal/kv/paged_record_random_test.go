@@ -114,7 +114,7 @@ func randomWriter(t *testing.T, b *Bucket, c *writeLog, r *rand.Rand) {
 				t.Errorf("Put: %v", err)
 			}
 		case 4: // the process crashes, or is suspended, between the pages and the head
-			if s := b.splitIntoPages(t.Context(), w); s != nil && b.writePages(t.Context(), s) == nil {
+			if s := b.pages.split(t.Context(), w); s != nil && b.pages.write(t.Context(), s) == nil {
 				suspended = append(suspended, late{w, b.message(w, s)})
 			}
 		case 5, 6:
@@ -133,7 +133,7 @@ func randomWriter(t *testing.T, b *Bucket, c *writeLog, r *rand.Rand) {
 				}
 			}
 		case 8:
-			if err := b.Sweep(t.Context()); err != nil {
+			if err := b.Pages().Sweep(t.Context()); err != nil {
 				t.Errorf("Sweep: %v", err)
 			}
 		case 9:
@@ -204,7 +204,7 @@ func TestPagesReplicated(t *testing.T) {
 		}
 	}
 	for n := 0; ; n++ {
-		err := admin.Sweep(ctx)
+		err := admin.Pages().Sweep(ctx)
 		l, listErr := admin.keys(ctx, "p.>")
 		if err == nil && listErr == nil && len(l.keys) == 0 {
 			return

@@ -131,7 +131,7 @@ func TestGoldenPages(t *testing.T) {
 	g := natstest.OpenGolden(t, "level2/pages.txt")
 	b := New(nil, Config{Name: Name("c1", "test"), PID: "a.example.com", Logger: slog.New(slog.DiscardHandler)})
 	s := &pageSet{writer: "a=example=com", id: "iD", count: 2, sum: 0xabcdef, key: "d.g1.k", guard: "o.g1.3", guardRev: 7, parts: [][]byte{[]byte("he")}}
-	head, page := b.message(Write{Key: s.key, GuardKey: s.guard, GuardRev: s.guardRev}, s), b.pageMessage(s, 2, []byte("ad"))
+	head, page := b.message(Write{Key: s.key, GuardKey: s.guard, GuardRev: s.guardRev}, s), b.pages.message(s, 2, []byte("ad"))
 	line := string(g.Bytes("head", []byte(head.Header.Get(headerPages))))
 	g.Bytes("page", []byte(page.Subject))
 	g.Bytes("guard", []byte(page.Header.Get(headerGuard)))
@@ -200,14 +200,14 @@ func TestPagesDeniedBefore(t *testing.T) {
 // writePagesOnly writes the pages of w, and returns the head, as a process does that is suspended before it sends that.
 func writePagesOnly(t *testing.T, b *Bucket, w Write) (*pageSet, *nats.Msg) {
 	t.Helper()
-	s := b.splitIntoPages(t.Context(), w)
-	natstest.Check(t, b.writePages(t.Context(), s))
+	s := b.pages.split(t.Context(), w)
+	natstest.Check(t, b.pages.write(t.Context(), s))
 	return s, b.message(w, s)
 }
 
 func sweep(t *testing.T, b *Bucket) {
 	t.Helper()
-	if err := b.Sweep(t.Context()); err != nil {
+	if err := b.Pages().Sweep(t.Context()); err != nil {
 		t.Errorf("Sweep: %v", err)
 	}
 	time.Sleep(10 * time.Millisecond) // nobody waits for the answers
@@ -268,7 +268,7 @@ func TestSweepKeepsPagesAfterAStaleRead(t *testing.T) {
 			}
 			return fmt.Appendf(nil, `{"message":{"subject":"$KV.fab_test_production.o.x","seq":%d,"data":"e30="}}`, next)
 		})
-		if err := b.deletePagesIfOrphaned(t.Context(), written); !errors.Is(err, ErrRefused) {
+		if err := b.pages.deleteIfOrphaned(t.Context(), written); !errors.Is(err, ErrRefused) {
 			t.Errorf("the server confirms a record that is old: %v", err)
 		}
 		stop()
@@ -289,11 +289,11 @@ func TestPagesOfARefusedWriterAreRemoved(t *testing.T) {
 		if !errors.Is(err, ErrRefused) {
 			t.Errorf("the second write: %v", err)
 		}
-		b.cleanUpPages(t.Context(), w.Key, loser, 0, err)
+		b.pages.cleanUp(t.Context(), w.Key, loser, 0, err)
 		time.Sleep(10 * time.Millisecond)
 		wantValue(t, b, "v.x", rev, value)
-		if n := len(pages(t, b)); n != a.ownPages["v.x"].count {
-			t.Errorf("there are %d pages, want %d", n, a.ownPages["v.x"].count)
+		if n := len(pages(t, b)); n != a.pages.own["v.x"].count {
+			t.Errorf("there are %d pages, want %d", n, a.pages.own["v.x"].count)
 		}
 	})
 }
@@ -306,12 +306,12 @@ func TestPagesReplaced(t *testing.T) {
 		rev := mustPut(t, a, Write{Key: "v.x", Value: longValue("old", 10_000)})
 		old, header, _, err := b.getMessage(t.Context(), b.lastRequest("v.x"))
 		natstest.Check(t, err)
-		gone := a.ownPages["v.x"]
+		gone := a.pages.own["v.x"]
 		value := longValue("new", 10_000)
 		time.AfterFunc(300*time.Millisecond, func() { rev = mustPut(t, a, Write{Key: "v.x", Value: value, GuardRev: rev}) })
-		a.deletePages(gone)
+		a.pages.delete(gone)
 		time.Sleep(10 * time.Millisecond)
-		if _, err := b.readPages(t.Context(), old, header.Get(headerPages)); !errors.Is(err, errTorn) {
+		if _, err := b.pages.read(t.Context(), old, header.Get(headerPages)); !errors.Is(err, errTorn) {
 			t.Errorf("a record is joined without its pages: %v", err)
 		}
 		e, err := b.Get(t.Context(), "v.x")
@@ -327,7 +327,7 @@ func TestPagesLost(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")
 		rev := mustPut(t, a, Write{Key: "v.x", Value: longValue("lost", 10_000)})
-		a.deletePages(a.ownPages["v.x"])
+		a.pages.delete(a.pages.own["v.x"])
 		time.Sleep(10 * time.Millisecond)
 		for _, most := range []time.Duration{Reread + time.Second, 50 * time.Millisecond} { // the second time b knows it
 			began := time.Now()
@@ -349,7 +349,7 @@ func TestPagesUnanswered(t *testing.T) {
 		value := longValue("value", 10_000)
 		w := Write{Key: "v.x", Value: value}
 		written, head := writePagesOnly(t, a, w)
-		a.cleanUpPages(t.Context(), w.Key, written, 0, ErrUnknown)
+		a.pages.cleanUp(t.Context(), w.Key, written, 0, ErrUnknown)
 		time.Sleep(10 * time.Millisecond)
 		rev := mustStore(t, a, head)
 		if got, err := a.Resettle(t.Context(), "v.x", 0, value, 0); got != rev || err != nil {
@@ -360,12 +360,12 @@ func TestPagesUnanswered(t *testing.T) {
 	})
 }
 
-// TestPagesRecorded: the recorder keeps views with their pages, and no pages of users' values.
+// TestPagesRecorded: the history keeps views with their pages, and no pages of users' values.
 func TestPagesRecorded(t *testing.T) {
 	natstest.Slow(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b := openWithPages(t, s, "a")
-		natstest.Check(t, b.EnsureRecorder(t.Context(), 0))
+		natstest.Check(t, b.History().Ensure(t.Context(), 0))
 		time.Sleep(time.Second)
 		began := time.Now()
 		var rev uint64
@@ -378,14 +378,14 @@ func TestPagesRecorded(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		for _, i := range []int{0, 12, 29} {
-			got, err := b.Last(t.Context(), began.Add(time.Duration(i+1)*time.Second+500*time.Millisecond), "v.x")
+			got, err := b.History().Last(t.Context(), began.Add(time.Duration(i+1)*time.Second+500*time.Millisecond), "v.x")
 			if err != nil || len(got) != 1 || !bytes.Equal(got[0].Value, values[i]) {
 				t.Errorf("after write %d: %d records, %v", i, len(got), err)
 			}
 		}
 		n := 0
 		for seq := uint64(0); ; {
-			some := natstest.Must(b.After(t.Context(), seq, began))(t)
+			some := natstest.Must(b.History().After(t.Context(), seq, began))(t)
 			if len(some) == 0 {
 				break
 			}
@@ -403,8 +403,8 @@ func TestPagesRecorded(t *testing.T) {
 			State struct{ Subjects map[string]int }
 		}
 		req := natstest.Must(json.Marshal(map[string]string{"subjects_filter": "*.*.p.*.*.*.d.>"}))(t)
-		if err := b.callAPI(t.Context(), verbInfo+recorderOf(b.cfg.Name), string(req), &info); err != nil || len(info.State.Subjects) > 0 {
-			t.Errorf("the recorder has pages of users' values: %d, %v", len(info.State.Subjects), err)
+		if err := b.callAPI(t.Context(), verbInfo+historyOf(b.cfg.Name), string(req), &info); err != nil || len(info.State.Subjects) > 0 {
+			t.Errorf("the history has pages of users' values: %d, %v", len(info.State.Subjects), err)
 		}
 	})
 }
@@ -415,7 +415,7 @@ func TestLostPagesCountAsDeletedDespiteShortTimeouts(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")
 		rev := mustPut(t, a, Write{Key: "d.x", Value: longValue("x", 10_000)})
-		a.deleteUnguarded(pages(t, a)[0])
+		a.pages.deleteUnguarded(pages(t, a)[0])
 		time.Sleep(10 * time.Millisecond)
 		var e Entry
 		err := errors.New("not read")

@@ -34,7 +34,7 @@ func TestClosedWhileDisconnected(t *testing.T) {
 }
 
 // An old backup was put in the server's place, and thousands of revisions are missing. A member skips them with few
-// records of the key b: the recorder keeps these, and would forget everything else.
+// records of the key b: the history keeps these, and would forget everything else.
 func TestManyRevisionsAreSkipped(t *testing.T) {
 	natstest.Long(t)
 	for name, c := range map[string]struct {

@@ -40,7 +40,7 @@ func (k *SharedKey) Paged() bool { return k.pages != nil }
 
 // Put is [Bucket.Put] for a write of the key that is guarded by the key's own revision.
 func (k *SharedKey) Put(ctx context.Context, w Write) (uint64, error) {
-	s := k.b.splitIntoPages(ctx, w)
+	s := k.b.pages.split(ctx, w)
 	rev, err := k.b.put(ctx, w, s)
 	if err != nil {
 		k.cleanUpFailedWrite(ctx, s, err)
@@ -53,7 +53,7 @@ func (k *SharedKey) Put(ctx context.Context, w Write) (uint64, error) {
 	k.rev, k.pages = rev, s
 	// The earlier writes have been replaced now, or their guards can never hold again.
 	for _, failed := range k.unproven {
-		k.b.deletePages(failed)
+		k.b.pages.delete(failed)
 	}
 	k.unproven = nil
 	return rev, nil
@@ -68,8 +68,8 @@ func (k *SharedKey) cleanUpFailedWrite(ctx context.Context, s *pageSet, err erro
 	refused := errors.Is(err, ErrRefused)
 	switch {
 	case !refused && notApplied(err):
-		k.b.deletePages(s)
-	case refused && k.b.deletePagesIfOrphaned(ctx, s) == nil:
+		k.b.pages.delete(s)
+	case refused && k.b.pages.deleteIfOrphaned(ctx, s) == nil:
 	case s.guardRev != 0: // otherwise the guard holds again when the key has expired, so the pages are left to Sweep
 		k.unproven = append(k.unproven, s)
 	}
@@ -79,7 +79,7 @@ func (k *SharedKey) cleanUpFailedWrite(ctx context.Context, s *pageSet, err erro
 // it a while after a Put, and when done with the key. A reader that still needs those pages reads the key again.
 func (k *SharedKey) DeleteReplacedPages() {
 	if k.replaced != nil {
-		k.b.deletePages(k.replaced)
+		k.b.pages.delete(k.replaced)
 		k.replaced = nil
 	}
 }

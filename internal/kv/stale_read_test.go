@@ -15,7 +15,7 @@ func TestMissingPagesInTheStaleWindow(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := openWithPages(t, s, "a"), openWithPages(t, s, "b")
 		mustPut(t, a, Write{Key: "d.x", Value: longValue("x", 10_000)})
-		a.deleteUnguarded(pages(t, a)[0])
+		a.pages.deleteUnguarded(pages(t, a)[0])
 		time.Sleep(10 * time.Millisecond)
 		b.replicated.Store(true)
 

@@ -38,7 +38,7 @@ func SpaceOf(stream string) (cluster, env string, ok bool) {
 
 // Streams returns the names of all streams that a fabric may have. The bucket's stream is the last.
 func Streams(bucket string) []string {
-	return slices.Concat([]string{recorderOf(bucket)}, mailStreams(bucket), []string{StreamOf(bucket)})
+	return slices.Concat([]string{historyOf(bucket)}, mailStreams(bucket), []string{StreamOf(bucket)})
 }
 
 // mailStreams returns the names of the streams of durable messages and of dead letters.
@@ -74,7 +74,7 @@ type Needs struct {
 	prefix string
 
 	History []string // read what was recorded
-	Record  []string // create and update the recorder, read its state
+	Record  []string // create and update the history, read its state
 }
 
 // NeedsOf returns the needs of a bucket.
@@ -87,8 +87,8 @@ func NeedsOf(bucket, domain string) Needs {
 		Repair: []string{api + verbUpdate + stream},
 		prefix: prefix,
 
-		History: []string{api + verbDirect + recorderOf(bucket)},
-		Record:  []string{api + verbInfo + recorderOf(bucket), api + verbCreate + recorderOf(bucket), api + verbUpdate + recorderOf(bucket)},
+		History: []string{api + verbDirect + historyOf(bucket)},
+		Record:  []string{api + verbInfo + historyOf(bucket), api + verbCreate + historyOf(bucket), api + verbUpdate + historyOf(bucket)},
 	}
 }
 

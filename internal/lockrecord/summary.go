@@ -99,7 +99,7 @@ func Inspect(ctx context.Context, b *kv.Bucket, name string) (Info, error) {
 // Summarize reads the locks, at no more than the cost of maxRead requests. It skips records that
 // natsfabric did not write.
 func Summarize(ctx context.Context, b *kv.Bucket, maxRead int) (s Summary, err error) {
-	entries, unread, err := b.BulkSample(ctx, bucketkey.AllLocks, maxRead)
+	entries, unread, err := b.Bulk().Sample(ctx, bucketkey.AllLocks, maxRead)
 	if errors.Is(err, kv.ErrNoBucket) {
 		return s, nil
 	}
@@ -116,7 +116,7 @@ func Summarize(ctx context.Context, b *kv.Bucket, maxRead int) (s Summary, err e
 	if err != nil {
 		return s, err
 	}
-	stored, err := b.BulkList(ctx, bucketkey.LockRevocation("*"))
+	stored, err := b.Bulk().List(ctx, bucketkey.LockRevocation("*"))
 	if err != nil {
 		return s, err
 	}
@@ -162,7 +162,7 @@ func readAlive(ctx context.Context, b *kv.Bucket, records []Record) (map[Owner]P
 	for pid := range pids {
 		keys = append(keys, bucketkey.PIDClaim(pid), bucketkey.Session(pid))
 	}
-	entries, err := b.BulkGet(ctx, keys, bucketkey.AllPIDClaims, bucketkey.AllSessions)
+	entries, err := b.Bulk().Get(ctx, keys, bucketkey.AllPIDClaims, bucketkey.AllSessions)
 	alive := map[Owner]Process{}
 	for pair := range slices.Chunk(entries, 2) {
 		if session, ok := lease.Alive(pair[0], pair[1], now); ok {

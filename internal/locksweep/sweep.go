@@ -226,7 +226,7 @@ func (p *pass) sweepPages(ctx context.Context) error {
 	if err := p.writeMarker(ctx); err != nil {
 		return err
 	}
-	return p.bucket.Sweep(ctx)
+	return p.bucket.Pages().Sweep(ctx)
 }
 
 // readMarker returns errMarked if the marker exists.

@@ -40,7 +40,7 @@ func (r *Roster) coordinate(until context.Context, g *lease.Grant) error {
 	defer func() { cancel(); <-failed; failed <- nil }()
 	if r.cfg.Name == bucketkey.MembersRoster { // one process per fabric deletes orphaned pages and abandoned locks
 		var sweep sync.WaitGroup
-		sweep.Go(func() { r.bucket.SweepUntil(ctx) })
+		sweep.Go(func() { r.bucket.Pages().SweepUntil(ctx) })
 		sweep.Go(func() { locksweep.Sweeper{Session: r.cfg.Session, Logger: r.cfg.Logger}.Run(ctx) })
 		defer func() { cancel(); sweep.Wait() }()
 	}

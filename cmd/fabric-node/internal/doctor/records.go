@@ -26,7 +26,7 @@ func (d *doctor) checkRecords(ctx context.Context) {
 	if err != nil {
 		now = time.Now()
 	}
-	entries, err := d.bucket.BulkList(ctx, ">")
+	entries, err := d.bucket.Bulk().List(ctx, ">")
 	if err != nil {
 		d.Found.add("records", Unknown, cmp.Or(d.App.Hint(err), "try again"), "%v", err)
 		return

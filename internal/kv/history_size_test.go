@@ -15,16 +15,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-const recorderStream = "fab_test_production_history"
+const historyStream = "fab_test_production_history"
 
 // Other programs create streams at any moment, and a process can be killed between two requests.
-func TestRecorderNeverReservesMoreThanItKeeps(t *testing.T) {
+func TestHistoryNeverReservesMoreThanItKeeps(t *testing.T) {
 	for _, tt := range []struct {
 		name        string
 		store, want int64
 	}{
-		{"ample storage", 4 << 30, kv.RecordBytes},
-		{"enough storage", 1 << 30, kv.RecordBytes},
+		{"ample storage", 4 << 30, kv.HistoryBytes},
+		{"enough storage", 1 << 30, kv.HistoryBytes},
 		{"small server", 460 << 20, 1 << 20},
 	} {
 		natstest.RunBubble(t, tt.name, func(t *testing.T, s *natstest.Server) {
@@ -32,7 +32,7 @@ func TestRecorderNeverReservesMoreThanItKeeps(t *testing.T) {
 			s.Restart()
 			js := natstest.JetStream(t, s.Connect())
 			reserved := func() int64 {
-				stream, err := js.Stream(t.Context(), recorderStream)
+				stream, err := js.Stream(t.Context(), historyStream)
 				if err != nil {
 					return 0
 				}
@@ -46,17 +46,17 @@ func TestRecorderNeverReservesMoreThanItKeeps(t *testing.T) {
 			})
 			b, _, _ := opened(t, s, func(c *kv.Config) { c.Domain = natstest.RelayDomain })
 
-			natstest.Check(t, b.EnsureRecorder(t.Context(), 0))
+			natstest.Check(t, b.History().Ensure(t.Context(), 0))
 
 			if got := reserved(); got != tt.want {
-				t.Errorf("the recorder has %d MiB, want %d", got>>20, tt.want>>20)
+				t.Errorf("the history has %d MiB, want %d", got>>20, tt.want>>20)
 			}
 		})
 	}
 }
 
 // The test of the storage reserves nothing, so fabrics that are created together all pass it.
-func TestRecordersCreatedTogetherLeaveSpace(t *testing.T) {
+func TestHistoriesCreatedTogetherLeaveSpace(t *testing.T) {
 	const fabrics, store = 24, 1 << 30
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		s.Tune(func(o *server.Options) { o.JetStreamMaxStore = store })
@@ -76,7 +76,7 @@ func TestRecordersCreatedTogetherLeaveSpace(t *testing.T) {
 		var creators sync.WaitGroup
 		for _, b := range buckets {
 			creators.Go(func() {
-				if err := b.EnsureRecorder(t.Context(), 0); err != nil {
+				if err := b.History().Ensure(t.Context(), 0); err != nil {
 					t.Error(err)
 				}
 			})
@@ -85,7 +85,7 @@ func TestRecordersCreatedTogetherLeaveSpace(t *testing.T) {
 
 		free := int64(store)
 		for _, b := range buckets {
-			free -= natstest.Must(b.InspectRecorder(t.Context()))(t).Config.MaxBytes
+			free -= natstest.Must(b.History().Inspect(t.Context()))(t).Config.MaxBytes
 		}
 		if want := int64(256 << 20); free < want {
 			t.Errorf("%d MiB are free, want at least %d", free>>20, want>>20)
@@ -94,26 +94,26 @@ func TestRecordersCreatedTogetherLeaveSpace(t *testing.T) {
 }
 
 // This needs real time: after an update, the server expires messages by a clock that is not faked.
-func TestRecorderKeepsRecordingWhileItGrows(t *testing.T) {
+func TestHistoryKeepsRecordingWhileItGrows(t *testing.T) {
 	t.Parallel()
 	s := natstest.Start(t)
 	b, nc, _ := opened(t, s)
-	inspect := func() *jetstream.StreamInfo { return natstest.Must(b.InspectRecorder(t.Context()))(t) }
-	natstest.Check(t, b.EnsureRecorder(t.Context(), 1<<20))
+	inspect := func() *jetstream.StreamInfo { return natstest.Must(b.History().Inspect(t.Context()))(t) }
+	natstest.Check(t, b.History().Ensure(t.Context(), 1<<20))
 	natstest.Eventually(t, "the first record", func() bool { return inspect().State.Msgs == 1 })
 	deletions := natstest.Must(nc.SubscribeSync("$JS.API.CONSUMER.DELETE.>"))(t)
 
-	natstest.Check(t, b.EnsureRecorder(t.Context(), 0))
+	natstest.Check(t, b.History().Ensure(t.Context(), 0))
 
-	if got := inspect(); got.State.Msgs != 1 || got.Config.MaxBytes != kv.RecordBytes {
-		t.Errorf("%d records in %d bytes, want 1 in %d", got.State.Msgs, got.Config.MaxBytes, kv.RecordBytes)
+	if got := inspect(); got.State.Msgs != 1 || got.Config.MaxBytes != kv.HistoryBytes {
+		t.Errorf("%d records in %d bytes, want 1 in %d", got.State.Msgs, got.Config.MaxBytes, kv.HistoryBytes)
 	}
 	if n, _, _ := deletions.Pending(); n > 0 {
 		t.Error("the consumer of the source was deleted")
 	}
 }
 
-func TestRecorderGetsItsSizeFromASlowServer(t *testing.T) {
+func TestHistoryGetsItsSizeFromASlowServer(t *testing.T) {
 	for name, tt := range map[string]struct{ roundTrip, busy, attempt time.Duration }{
 		"distant": {roundTrip: 300 * time.Millisecond, attempt: 3 * time.Second},
 		"busy":    {busy: 10 * time.Second, attempt: time.Minute},
@@ -126,13 +126,13 @@ func TestRecorderGetsItsSizeFromASlowServer(t *testing.T) {
 			time.AfterFunc(tt.busy, s.Intercept("$JS.API.STREAM.UPDATE.>", func([]byte) []byte { return nil }))
 
 			for range 5 {
-				if b.EnsureRecorder(within(t, tt.attempt), 0) == nil {
+				if b.History().Ensure(within(t, tt.attempt), 0) == nil {
 					break
 				}
 			}
-			got := natstest.Must(b.InspectRecorder(t.Context()))(t).Config
-			if len(got.Sources) != 1 || got.MaxBytes != kv.RecordBytes {
-				t.Errorf("%d sources and %d bytes, want 1 and %d", len(got.Sources), got.MaxBytes, kv.RecordBytes)
+			got := natstest.Must(b.History().Inspect(t.Context()))(t).Config
+			if len(got.Sources) != 1 || got.MaxBytes != kv.HistoryBytes {
+				t.Errorf("%d sources and %d bytes, want 1 and %d", len(got.Sources), got.MaxBytes, kv.HistoryBytes)
 			}
 		})
 	}
@@ -141,31 +141,31 @@ func TestRecorderGetsItsSizeFromASlowServer(t *testing.T) {
 // Release 0.6.0 tested the server by reserving 512 MiB, which stayed if its process was killed.
 func TestReservationOfAnEarlierRelease(t *testing.T) {
 	for name, repair := range map[string]func(*testing.T, *kv.Bucket) error{
-		"EnsureRecorder": func(t *testing.T, b *kv.Bucket) error { return b.EnsureRecorder(t.Context(), 0) },
-		"RepairRecorder": func(t *testing.T, b *kv.Bucket) error {
-			_, err := b.RepairRecorder(t.Context(), 0, false)
+		"Ensure": func(t *testing.T, b *kv.Bucket) error { return b.History().Ensure(t.Context(), 0) },
+		"Repair": func(t *testing.T, b *kv.Bucket) error {
+			_, err := b.History().Repair(t.Context(), 0, false)
 			return err
 		},
 	} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			b, nc, _ := opened(t, s)
-			left := jetstream.StreamConfig{Name: recorderStream, Subjects: []string{feed + "._"}, MaxBytes: 512 << 20}
+			left := jetstream.StreamConfig{Name: historyStream, Subjects: []string{feed + "._"}, MaxBytes: 512 << 20}
 			natstest.CreateStream(t, natstest.JetStream(t, nc), left)
 
 			// Several such fabrics could reserve more than the server has. It then refuses every update.
-			stopRefusing := s.Intercept("$JS.API.STREAM.UPDATE."+recorderStream, func([]byte) []byte {
+			stopRefusing := s.Intercept("$JS.API.STREAM.UPDATE."+historyStream, func([]byte) []byte {
 				return []byte(`{"error":{"code":500,"err_code":10047,"description":"insufficient storage resources available"}}`)
 			})
-			if err, want := repair(t, b), "nats stream rm "+recorderStream; err == nil || !strings.Contains(err.Error(), want) {
+			if err, want := repair(t, b), "nats stream rm "+historyStream; err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("on an overcommitted server: %v, want an error with %q", err, want)
 			}
 			stopRefusing()
 
 			natstest.Check(t, repair(t, b))
 			time.Sleep(time.Second)
-			cfg := natstest.Must(b.InspectRecorder(t.Context()))(t).Config
-			if len(cfg.Sources) != 1 || cfg.MaxBytes != kv.RecordBytes {
-				t.Errorf("the recorder has %d sources and %d MiB, want one and 64", len(cfg.Sources), cfg.MaxBytes>>20)
+			cfg := natstest.Must(b.History().Inspect(t.Context()))(t).Config
+			if len(cfg.Sources) != 1 || cfg.MaxBytes != kv.HistoryBytes {
+				t.Errorf("the history has %d sources and %d MiB, want one and 64", len(cfg.Sources), cfg.MaxBytes>>20)
 			}
 		})
 	}
