@@ -27,6 +27,7 @@ const formationTimeout = 60 * time.Second
 // memberConfigs are those of three members, each with a store of its own.
 func memberConfigs(t *testing.T) []embedded.Config {
 	t.Helper()
+	natstest.NeedsCluster(t)
 	dir := t.TempDir()
 	routes, clients := freeAddrs(t, 3), freeAddrs(t, 3)
 	var cfgs []embedded.Config

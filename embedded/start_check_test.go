@@ -169,3 +169,18 @@ func TestStandaloneByMistake(t *testing.T) {
 	}
 	startError(t, "a single route with Init", embedded.Config{Routes: addrs[1:2], Credentials: one}, embedded.ErrConfig)
 }
+
+func TestClusterNeeds64Bits(t *testing.T) {
+	t.Parallel()
+	routes := freeAddrs(t, 3)
+	cfg := embedded.Config{Listen: routes[0], Routes: routes, StoreDir: t.TempDir()}
+	if natstest.CanCluster {
+		start(t, cfg)
+		return
+	}
+
+	if text := startError(t, "a member", cfg, embedded.ErrConfig); !strings.Contains(text, "32-bit") {
+		t.Errorf("the error is %q, want it to name the 32 bits", text)
+	}
+	start(t, embedded.Config{StoreDir: cfg.StoreDir})
+}

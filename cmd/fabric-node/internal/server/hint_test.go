@@ -52,6 +52,9 @@ func TestStartHints(t *testing.T) {
 			"fabric-node server migrate --from '" + standalone + "' --context " + secrets.Client,
 		},
 	} {
+		if tt.cfg.Listen == taken && !natstest.CanCluster {
+			continue
+		}
 		set := &serverSet{app: &cli.App{}}
 		err := set.start(t.Context(), []embedded.Config{tt.cfg})
 		if got := set.app.Hint(err); !strings.Contains(got, tt.want) {
@@ -103,6 +106,7 @@ func TestMigrateAdvisesRepairingEachFabric(t *testing.T) {
 
 // The log of the servers of --nodes is dropped while they start, and the second of them cannot start.
 func TestLocalClusterReportsAndRemovesNewCredentials(t *testing.T) {
+	natstest.NeedsCluster(t)
 	t.Parallel()
 	for _, named := range []bool{false, true} {
 		var log cmdtest.Output
