@@ -258,7 +258,7 @@ func (c *Conn) recordLastError() {
 // That is the case for a borrowed connection, which has no gate, and for a websocket, where a single frame
 // can contain all messages that were queued in the server.
 func (c *Conn) ReadGate() *Gate {
-	if !c.Owned || slices.ContainsFunc(c.NC.Servers(), func(url string) bool { return strings.HasPrefix(url, "ws") }) {
+	if !c.Owned || slices.ContainsFunc(c.NC.Servers(), isWebsocket) {
 		return nil
 	}
 	return &c.gate

@@ -42,7 +42,7 @@ const waitLogInterval = 30 * time.Second
 // connection limit is reached, it retries for one lease.
 func Dial(ctx context.Context, cfg Config) (*Conn, error) {
 	c := New(cfg.Borrowed, cfg.Subjects)
-	c.reconnect.gate, c.reconnect.log = &c.gate, cfg.Logger.With("pid", cfg.Subjects.Me)
+	c.reconnect = reconnectPolicy{gate: &c.gate, lease: cfg.Lease, log: cfg.Logger.With("pid", cfg.Subjects.Me)}
 	if cfg.Borrowed != nil {
 		c.lastSeenErr = c.NC.LastError()
 		if c.NC.IsClosed() {
@@ -131,7 +131,7 @@ func (c *Conn) options(cfg Config) []nats.Option {
 		nats.Name(cfg.Name),
 		nats.MaxReconnects(-1),
 		nats.ReconnectBufSize(-1), // no buffer: while disconnected, a send fails instead of being delivered late
-		nats.ReconnectWait(250 * time.Millisecond),
+		nats.ReconnectWait(reconnectWait),
 		nats.PingInterval(ClientPingFactor * c.gate.PingTimeout),
 		nats.MaxPingsOutstanding(2),
 		nats.Timeout(connectTimeout),

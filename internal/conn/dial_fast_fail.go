@@ -75,6 +75,18 @@ func (ffd *fastFailDialer) Dial(network, address string) (net.Conn, error) {
 	return c, err
 }
 
+// dialWithin is Dial with a shorter timeout, unless that is zero. Such an attempt says too little
+// about the address to be recorded.
+func (ffd *fastFailDialer) dialWithin(network, address string, timeout time.Duration) (net.Conn, error) {
+	if timeout == 0 {
+		return ffd.Dial(network, address)
+	}
+
+	d := ffd.Dialer
+	d.Timeout = timeout
+	return ffd.dial(d, network, address)
+}
+
 // dialerFor returns the dialer for the next attempt on address, or false if the address is skipped in this
 // round.
 func (ffd *fastFailDialer) dialerFor(address string) (net.Dialer, bool) {

@@ -11,49 +11,101 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// A reconnectPolicy decides how long nats.go waits between reconnect attempts on a connection that the node
-// owns, and logs why the server refuses the node. While no server is reachable, it keeps nats.go's own
-// delay. While a server refuses the node, for example because a password or certificate has changed, it
-// backs off exponentially.
-type reconnectPolicy struct {
-	gate *Gate // holds the connection
-	log  *slog.Logger
+const (
+	// minReconnectDelay is where the backoff starts. With one address, nats.go waits even before its
+	// first attempt, and other members may declare this one failed after 100 ms.
+	minReconnectDelay = 5 * time.Millisecond
+	// reconnectWait caps the backoff while the lease may still be saved. The guarantees allow 0.5 s
+	// for reconnecting, and the handshake needs a part of that.
+	reconnectWait = 250 * time.Millisecond
+)
 
-	// Only nats.go's goroutine uses these two fields.
-	refusals int             // consecutive refused attempts
-	logged   map[string]bool // the reasons that were logged since the connection broke
+// A reconnectPolicy decides how long nats.go waits between reconnect attempts on a connection that
+// the node owns, and logs why the server refuses the node.
+//
+// The first attempts follow at once, and back off to reconnectWait. When an outage has lasted for
+// a lease, nats.go's own delay applies, whose jitter spreads TLS handshakes over a second. While a
+// server refuses the node, for example because a password has changed, the backoff grows further.
+type reconnectPolicy struct {
+	gate  *Gate // holds the connection
+	lease time.Duration
+	log   *slog.Logger
+
+	// Only nats.go's goroutine uses these fields.
+	outageBegan time.Time
+	backoff     time.Duration   // the longest next delay of a short outage
+	refusals    int             // consecutive refused attempts
+	logged      map[string]bool // the reasons that were logged since the connection broke
 
 	onRefused atomic.Pointer[func(error)]
 }
 
-// install makes nats.go use the policy for its reconnect delay. A CustomReconnectDelayCB of the caller
-// takes precedence.
+// hasUserDelay reports whether the caller's options have changed the delay between attempts.
+func hasUserDelay(o *nats.Options) bool {
+	return o.CustomReconnectDelayCB != nil || o.ReconnectWait != reconnectWait ||
+		o.ReconnectJitter != nats.DefaultReconnectJitter || o.ReconnectJitterTLS != nats.DefaultReconnectJitterTLS
+}
+
+// install makes nats.go use the policy for its reconnect delay. The caller's options for that delay
+// take precedence.
 func (r *reconnectPolicy) install(o *nats.Options) {
-	userDelay, wait, jitter := o.CustomReconnectDelayCB, o.ReconnectWait, o.ReconnectJitter
+	userDelay := hasUserDelay(o)
+	userCallback := o.CustomReconnectDelayCB
+	wait := o.ReconnectWait
+	jitter := o.ReconnectJitter
 	overTLS := func(url string) bool { return strings.HasPrefix(url, "tls:") || strings.HasPrefix(url, "wss:") }
 	if o.Secure || o.TLSConfig != nil || slices.ContainsFunc(o.Servers, overTLS) {
 		jitter = o.ReconnectJitterTLS
 	}
+
 	o.CustomReconnectDelayCB = func(rounds int) time.Duration {
-		r.checkRefusal(rounds)
+		if rounds == 1 {
+			r.beginOutage()
+		}
+		r.checkRefusal()
+
+		// These attempts are paced by their own timeouts. They count as one round for the dialer,
+		// which spends time on an unreachable address in each round.
+		avoidsSilentServer := r.gate.redialer.nextRound()
+		if avoidsSilentServer && r.refusals == 0 {
+			return 0
+		}
 		if m := r.gate.dialer; m != nil {
 			m.nextRound()
 		}
+
 		switch {
-		case userDelay != nil:
-			return userDelay(rounds)
+		case userCallback != nil:
+			return userCallback(rounds)
 		case r.refusals > 0:
 			return refusalBackoff(wait, r.refusals)
+		case userDelay || time.Since(r.outageBegan) > r.lease:
+			return wait + rand.N(jitter+1)
 		}
-		return wait + rand.N(jitter+1)
+		return r.nextBackoff()
 	}
 }
 
-// checkRefusal counts and reports the last attempt if the server refused it.
-func (r *reconnectPolicy) checkRefusal(rounds int) {
-	if rounds == 1 || r.logged == nil { // the connection has just broken
-		r.refusals, r.logged = 0, map[string]bool{}
+// beginOutage resets the policy after the connection has broken. If the last outage has only just
+// begun, its backoff continues, so that a server that drops each new connection is not flooded.
+func (r *reconnectPolicy) beginOutage() {
+	if time.Since(r.outageBegan) > 2*reconnectWait {
+		r.backoff = minReconnectDelay
 	}
+	r.outageBegan = time.Now()
+	r.refusals = 0
+	r.logged = map[string]bool{}
+}
+
+// nextBackoff returns between half of the backoff and all of it, and doubles the backoff.
+func (r *reconnectPolicy) nextBackoff() time.Duration {
+	delay := r.backoff - rand.N(r.backoff/2)
+	r.backoff = min(2*r.backoff, reconnectWait)
+	return delay
+}
+
+// checkRefusal counts and reports the last attempt if the server refused it.
+func (r *reconnectPolicy) checkRefusal() {
 	nc := r.gate.nc.Load()
 	if nc == nil {
 		return
