@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -450,4 +451,21 @@ func TestDrainedHandlerSends(t *testing.T) {
 			natstest.AwaitWithin(t, time.Second, "what the handler has sent", came)
 		})
 	}
+}
+
+func TestDrainNamesAnEarlierReconnect(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, la, _ := joinTwo(t, s)
+		mustSend(t, t.Context(), a, "b", nil)
+		la.Kill()
+		time.Sleep(time.Minute)
+
+		err := a.Drain(within(t, time.Second))
+		if !errors.Is(err, fabric.ErrUnknownOutcome) || !errors.Is(err, fabric.ErrDisconnected) {
+			t.Fatalf("Drain = %v, want ErrUnknownOutcome and ErrDisconnected", err)
+		}
+		if text := err.Error(); strings.Contains(text, "0") || !strings.Contains(text, "since the last Flush") {
+			t.Errorf("Drain = %q, want the reconnect named, and no count of 0", text)
+		}
+	})
 }
