@@ -183,7 +183,7 @@ func (t *Term) reportResult(ctx context.Context, err error) {
 
 func (e *Election) leadWithPolicy(ctx context.Context, p lease.Policy, f func(context.Context, *Term) error) error {
 	defer e.host.Session.Enter()()
-	for effect := outage.NoEffect; ; effect = outage.PossibleEffect { // once f has run
+	for effect := outage.NoEffect; ; effect = outage.EarlierEffect { // once f has run
 		call := e.host.Outage.Begin(ctx, effect)
 		t, err := e.acquire(ctx, p)
 		if err != nil {

@@ -32,8 +32,9 @@ var (
 	// ErrFenced means that the term has ended, and another process may have led since. The write was
 	// rejected, unless the error also wraps [ErrUnknown].
 	ErrFenced = errors.New("election: fenced")
-	// ErrUnknown means that a write may have been stored, or may still be stored later.
-	ErrUnknown = errors.New("election: outcome unknown")
+	// ErrUnknown means that a write may have been stored, or may still be stored later. It also
+	// matches fabric.ErrUnknownOutcome.
+	ErrUnknown = errdefs.Sentinel("election: outcome unknown", errdefs.ErrUnknownOutcome)
 	// ErrTooLarge means that a value is larger than [MaxState].
 	ErrTooLarge = errors.New("election: value too large")
 	// ErrNoLeader means that the election has no leader at the moment.

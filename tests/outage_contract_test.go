@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -35,6 +37,7 @@ type callContract struct{ downBefore, downDuring, endedContext, draining callRes
 const (
 	outageCallTimeout = 4 * time.Second
 	outageLease       = 20 * time.Second // it outlasts the call
+	outageRoundTrip   = time.Millisecond // without it, a reply could win the race with an ended context
 	outageText        = "NATS is unreachable"
 )
 
@@ -77,6 +80,7 @@ type outageCell struct {
 	link   *natstest.Link // of a
 	a, b   *fabric.Node
 	logged atomic.Bool // a has logged that a call failed in an outage
+	sent   sendTimes   // on link
 
 	situation func(*outageCell) context.Context
 	began     time.Time
@@ -86,7 +90,7 @@ func newOutageCell(t *testing.T, s *natstest.Server, situation func(*outageCell)
 	c := &outageCell{t: t, server: s, link: s.Link(), situation: situation}
 	c.b = natstest.Must(c.join(t.Context(), c.config("b", s.Link())))(t)
 
-	c.link.Delay(time.Millisecond) // otherwise a reply could win the race with an ended context
+	c.link.Delay(outageRoundTrip)
 	cfg := c.config("a", c.link)
 	cfg.Logger = natstest.OnLog(func(r slog.Record) {
 		if strings.Contains(r.Message, "failed because "+outageText) {
@@ -99,7 +103,11 @@ func newOutageCell(t *testing.T, s *natstest.Server, situation func(*outageCell)
 }
 
 func (c *outageCell) config(pid fabric.PID, link *natstest.Link) fabric.Config {
-	return fabric.Config{Cluster: "c", PID: pid, Lease: outageLease, NATS: link.Options()}
+	options := link.Options()
+	if link == c.link {
+		options = append(options, nats.InProcessServer(link.Tap(c.sent.record)))
+	}
+	return fabric.Config{Cluster: "c", PID: pid, Lease: outageLease, NATS: options}
 }
 
 func (c *outageCell) join(ctx context.Context, cfg fabric.Config) (*fabric.Node, error) {

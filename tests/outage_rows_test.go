@@ -52,12 +52,15 @@ var outageCleanupTimes = map[string]time.Duration{
 	"election.Step":           outageLease,
 }
 
-// outageRows has the public calls that take a context. A space in a name begins the name of a variant.
-var outageRows = []struct {
+// An outageRow is one call. A space in its name begins the name of a variant.
+type outageRow struct {
 	name string
 	want callContract
 	call func(*outageCell) error
-}{
+}
+
+// outageRows has the public calls that take a context.
+var outageRows = []outageRow{
 	{"fabric.Join", dialCall, func(c *outageCell) error { return errorOf(c.join(c.begin(), c.adminConfig())) }},
 	{"fabric.Raise", dialCall, func(c *outageCell) error { return fabric.Raise(c.begin(), c.adminConfig(), level.Build, true) }},
 	{"fabric.CreateMailboxes", dialCall, func(c *outageCell) error { return fabric.CreateMailboxes(c.begin(), c.adminConfig(), "b") }},
