@@ -16,6 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/pause"
@@ -370,7 +371,8 @@ func (t *Term) finishRun(ctx context.Context, result error) (Run, error) {
 		return t.End(ctx, run, result)
 	}
 	if t.grant.Valid() || !t.grant.Released() && errors.Is(context.Cause(t.ctx), ErrResigned) { // a lost term counts as an attempt
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), interruptTimeout)
+		bucket := t.e.host.Session.Bucket()
+		ctx, cancel := bucket.WithStallTimeout(context.WithoutCancel(ctx), kv.LaneValue, interruptTimeout)
 		defer cancel()
 		var err error
 		if run, err = t.Interrupt(ctx, run); err != nil {

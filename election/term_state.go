@@ -1,16 +1,19 @@
 package election
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/outage"
+	"github.com/natsfabric/natsfabric/internal/work"
 )
 
 // MaxState is the largest value that [Term.Put] accepts, in bytes: 64 KiB.
@@ -38,6 +41,10 @@ func (t *Term) Put(ctx context.Context, key string, value []byte) (err error) {
 	}
 	if len(value) > MaxState {
 		return fmt.Errorf("election %s: put %s: %w: %d bytes, at most %d", t.e.cfg.Name, key, ErrTooLarge, len(value), MaxState)
+	}
+
+	if key != electionrecord.JobValue && key != electionrecord.PreemptionValue {
+		ctx = kv.AsCheckpoint(ctx, cmp.Or(work.Finishing(ctx), t.ctx.Done()))
 	}
 	return t.stateError("put", key, t.grant.Put(ctx, bucketkey.ElectionValue(t.e.cfg.Name, key), value))
 }

@@ -24,7 +24,7 @@ const (
 // A livenessCache caches what a node has learned about the incarnations in lock records. It is safe for concurrent use.
 type livenessCache struct {
 	session *lease.Session
-	reads   *throttle
+	reads   *kv.Throttle
 
 	mu      sync.RWMutex // guards the fields below
 	known   map[lockrecord.Owner]observation
@@ -37,7 +37,7 @@ type observation struct {
 	expires time.Time
 }
 
-func newLiveness(session *lease.Session, reads *throttle) *livenessCache {
+func newLiveness(session *lease.Session, reads *kv.Throttle) *livenessCache {
 	return &livenessCache{session: session, reads: reads, known: map[lockrecord.Owner]observation{}}
 }
 
@@ -72,7 +72,7 @@ func (l *livenessCache) seemsAlive(ctx context.Context, owner lockrecord.Owner) 
 	if o := l.get(owner); o.over || time.Now().Before(o.expires) {
 		return !o.over, nil
 	}
-	err = l.reads.do(ctx, func() error {
+	err = l.reads.Do(ctx, func() error {
 		session, ok, err := lease.AliveAs(ctx, l.session.Bucket(), owner.PID)
 		alive = ok && session.Inc == owner.Inc
 		if alive {

@@ -15,13 +15,13 @@ import (
 
 // A manager holds the lock state of one node. All Lockers of the node share it.
 type manager struct {
-	node          *fabric.Node
-	host          *roster.Host
-	session       *lease.Session
-	bucket        *kv.Bucket
-	reads, writes *throttle
-	liveness      *livenessCache
-	startOnce     sync.Once // registers the leave hook and starts the sweep
+	node      *fabric.Node
+	host      *roster.Host
+	session   *lease.Session
+	bucket    *kv.Bucket
+	reads     *kv.Throttle
+	liveness  *livenessCache
+	startOnce sync.Once // registers the leave hook and starts the sweep
 
 	mu      sync.Mutex // guards the fields below, and those of each worker that say so
 	workers map[string]*worker
@@ -39,10 +39,10 @@ func managerOf(node *fabric.Node) (*manager, error) {
 	host := inside.Host(node)
 	session := host.Session
 	shared, err := session.Shared("lock", func() (any, error) {
-		reads := newThrottle()
+		reads := kv.NewThrottle()
 		m := &manager{
 			node: node, host: host, session: session, bucket: session.Bucket(),
-			reads: reads, writes: newThrottle(), liveness: newLiveness(session, reads),
+			reads: reads, liveness: newLiveness(session, reads),
 			workers: map[string]*worker{}, leaveFuncs: map[uint64][]func(){}, replyWaits: map[*replyWait]struct{}{},
 		}
 		_, err := host.Signals.OnSignal(signalPrefix+session.PID(), m.onSignal) // until the node closes
@@ -134,7 +134,7 @@ func (m *manager) guestWait(ctx context.Context, inc uint64) (until time.Time, e
 	}
 	var wait time.Duration
 	if m.session.Lease() > m.bucket.MaxLease() {
-		err = m.reads.do(ctx, func() (err error) {
+		err = m.reads.Do(ctx, func() (err error) {
 			wait, err = m.session.GuestWait(ctx)
 			return err
 		})

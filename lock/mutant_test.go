@@ -41,7 +41,7 @@ func TestMutants(t *testing.T) {
 			Name: "the silence of any incarnation counts", File: "internal/lease/silence_record.go", Old: " && r.Inc == c.inc", New: "",
 			Suites: []natstest.Suite{{Pkg: "./internal/lease", Run: "TestChallengerAdoptsOnly"}},
 		},
-		mutant("the window ignores the writes of other nodes", "lock/throttle.go", "queued > maxQueuedWrites", "queued < 0", "TestLockTraffic"),
+		mutant("the window ignores the writes of other nodes", "internal/kv/throttle_limit.go", "queued > maxQueuedWrites", "queued < 0", "TestLockTraffic"),
 		mutant("the server's clock lets a sweep remove a holder", "internal/locksweep/owner_states.go", "ownerState{over: over}", "ownerState{over: true}", "TestSweepKeeps"),
 		mutant("a crowd does not back off", "lock/contention.go", "time.After(rand.N(limit))", "time.After(0 * limit)", "TestCrowd"),
 		mutant("a retry goes to the end of the queue", "lock/plan.go", "if r.arrived {", "if false {", "TestRequestKeepsItsPlace"),
@@ -50,6 +50,6 @@ func TestMutants(t *testing.T) {
 		mutant("a distant node is not waited for", "lock/contention.go", "w.requestDelay(pid, w.key, 3*took)", "w.requestDelay(pid, w.key, 0)", "TestDistantNode"),
 		mutant("a release wakes everybody", worker, "range next.Holders() {", "range next.Entries {", "TestReleaseWakesOne"),
 		mutant("only the waiter's own limit counts", record, "limit = min(limit, e.Limit)\n\t\tif", "limit = e.Limit\n\t\tif", "TestLowestLimit"),
-		mutant("no congestion control", "lock/throttle.go", "took - t.baseline - maxQueueDelay", "-took", "TestLockTraffic"),
+		mutant("no congestion control", "internal/kv/throttle_limit.go", "took - l.baseline() - maxQueueDelay", "-took", "TestLockTraffic"),
 	})
 }

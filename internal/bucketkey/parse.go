@@ -28,6 +28,21 @@ func IsView(key string) bool { return strings.HasPrefix(key, prefixView) }
 // IsGroupView reports whether key is that of a balance group's view.
 func IsGroupView(key string) bool { return strings.HasPrefix(key, prefixView+prefixGroupRoster) }
 
+// IsMembership reports whether the fabric's leases or its list of members depend on key.
+func IsMembership(key string) bool {
+	return IsSession(key) || IsPIDClaim(key) || key == Open ||
+		key == prefixView+MembersRoster || key == prefixRosterClaim+MembersRoster
+}
+
+// IsGroupMember reports whether key is a [GroupMember] key.
+func IsGroupMember(key string) bool { return strings.HasPrefix(key, prefixGroupMember) }
+
+// IsFence reports whether key is a [Fence] key.
+func IsFence(key string) bool { return strings.HasPrefix(key, prefixFence) }
+
+// IsElectionValue reports whether key is an [ElectionValue] key.
+func IsElectionValue(key string) bool { return strings.HasPrefix(key, prefixElectionValue) }
+
 // IsGroupValue reports whether [GroupValue] has built key.
 func IsGroupValue(key string) bool { return strings.HasPrefix(key, prefixGroupValue) }
 

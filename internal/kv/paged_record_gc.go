@@ -41,13 +41,13 @@ const (
 func (p *PageStore) cleanUp(ctx context.Context, key string, s *pageSet, rev uint64, err error) {
 	switch {
 	case err == nil:
-		p.rotate(key, s, rev)
+		p.rotate(ctx, key, s, rev)
 	case s == nil || !s.stored || errors.Is(err, ErrUnknown):
 	case errors.Is(err, ErrRefused):
 		if err := p.deleteIfOrphaned(ctx, s); err != nil {
 			p.b.logger.Debug("cannot delete the pages of a refused write yet", "key", key, "err", err)
 		}
-	case notApplied(err):
+	case notApplied(err), errors.Is(err, ErrNotSent):
 		p.delete(s)
 	}
 }
@@ -55,14 +55,14 @@ func (p *PageStore) cleanUp(ctx context.Context, key string, s *pageSet, rev uin
 // rotate records that the record of key with revision rev has the pages of s, or none if s is nil. The
 // pages of the previous record are kept for its readers, until replacedPagesTTL has passed or the key is
 // written again. So a key takes at most three times the space of its value.
-func (p *PageStore) rotate(key string, s *pageSet, rev uint64) {
-	if last := p.swap(key, s, rev); last != nil {
-		p.delete(last)
+func (p *PageStore) rotate(ctx context.Context, key string, s *pageSet, rev uint64) {
+	if last := p.swap(ctx, key, s, rev); last != nil {
+		go p.deleteInTurn(ctx, last)
 	}
 }
 
 // swap does the bookkeeping of rotate, and returns the pages to remove at once, or nil.
-func (p *PageStore) swap(key string, s *pageSet, rev uint64) (last *pageSet) {
+func (p *PageStore) swap(ctx context.Context, key string, s *pageSet, rev uint64) (last *pageSet) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	old := p.own[key]
@@ -80,7 +80,7 @@ func (p *PageStore) swap(key string, s *pageSet, rev uint64) (last *pageSet) {
 	if old == nil {
 		return nil
 	}
-	old.deleteTimer = time.AfterFunc(replacedPagesTTL, func() { p.delete(old) })
+	old.deleteTimer = time.AfterFunc(replacedPagesTTL, func() { p.deleteInTurn(ctx, old) })
 	if old.previous != nil && old.previous.deleteTimer.Stop() {
 		last = old.previous
 	}
@@ -92,6 +92,17 @@ func (p *PageStore) swap(key string, s *pageSet, rev uint64) (last *pageSet) {
 func (p *PageStore) delete(s *pageSet) {
 	for i := range s.count {
 		p.deleteUnguarded(s.pageKey(i + 1))
+	}
+}
+
+// deleteInTurn is delete under the throttle, for replaced pages, which are as many as the written
+// ones. It outlasts ctx, and ends at the first error, such as that of a closed connection.
+func (p *PageStore) deleteInTurn(ctx context.Context, s *pageSet) {
+	err := Each(context.WithoutCancel(ctx), s.count, func(ctx context.Context, i int) error {
+		return p.store(ctx, s, p.b.deleteMarker(s.pageKey(i+1)))
+	})
+	if err != nil {
+		p.b.logger.Debug("cannot delete replaced pages yet", "key", s.key, "err", err)
 	}
 }
 

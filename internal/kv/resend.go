@@ -54,7 +54,11 @@ func (b *Bucket) roundTripUntilResend(ctx context.Context, msg *nats.Msg, resp a
 func (b *Bucket) readAPI(ctx context.Context, verb, req string, resp any) error {
 	for {
 		msg := &nats.Msg{Subject: b.api + verb, Data: []byte(req)}
+		sent := time.Now()
 		err := b.roundTripUntilResend(ctx, msg, resp, b.requestTimeout())
+		if err == nil || IsAPIError(err) {
+			b.writes.noteRead(time.Since(sent))
+		}
 		if !errors.Is(err, errDropped) {
 			return err
 		}

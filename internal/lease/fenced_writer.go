@@ -152,6 +152,7 @@ func (g *Grant) write(ctx context.Context, key string, data []byte) error {
 			case errors.Is(err, kv.ErrRefused) && g.isFenced(ctx):
 				maybeApplied = maybeApplied || errors.Is(err, kv.ErrReplaced) // a void write may be stored
 				err = fmt.Errorf("%w: %w", ErrFenced, err)
+			case errors.Is(err, kv.ErrNotSent): // the backoff reports why ctx has ended
 			case !errors.Is(err, kv.ErrRefused) && !errors.Is(err, kv.ErrBusy) && !maybeApplied:
 				return err
 			}

@@ -10,9 +10,15 @@
 // Go cannot stop a function that ignores a request, so a [Watchdog] reports it.
 package work
 
-import "context"
+import (
+	"cmp"
+	"context"
+)
 
-type heldKey struct{}
+type (
+	heldKey      struct{}
+	finishingKey struct{}
+)
 
 // Held implements fabric.Held.
 func Held(ctx context.Context) context.Context {
@@ -20,7 +26,14 @@ func Held(ctx context.Context) context.Context {
 	if held == nil {
 		return ctx
 	}
-	return heldContext{held, context.WithoutCancel(ctx)}
+	return heldContext{held, context.WithoutCancel(ctx), cmp.Or(Finishing(ctx), ctx.Done())}
+}
+
+// Finishing returns the Done channel of the context from which [Held] has made ctx, or one of its
+// parents. It is closed when the work is asked to finish. For any other context it is nil.
+func Finishing(ctx context.Context) <-chan struct{} {
+	done, _ := ctx.Value(finishingKey{}).(<-chan struct{})
+	return done
 }
 
 // With returns a context like ctx for which [Held] ends with held. If held is nil, Held returns its argument.
@@ -34,11 +47,15 @@ func heldIn(ctx context.Context) context.Context {
 // A heldContext combines the cancellation of one context with the values of another.
 type heldContext struct {
 	context.Context
-	values context.Context // it is never canceled
+	values    context.Context // it is never canceled
+	finishing <-chan struct{}
 }
 
 // Value falls back to the embedded context, because context.Cause finds the cause through Value.
 func (c heldContext) Value(key any) any {
+	if key == (finishingKey{}) {
+		return c.finishing
+	}
 	if v := c.values.Value(key); v != nil {
 		return v
 	}

@@ -1,0 +1,161 @@
+package kv
+
+import (
+	"context"
+	"time"
+)
+
+const (
+	// The limit is between 1 and maxInFlight, and starts at initialInFlight. A replicated stream
+	// stores the writes that are in flight together with one sync, so maxInFlight limits the
+	// throughput there.
+	initialInFlight = 2
+	maxInFlight     = 64
+	// unusedLimitTTL is how long a limit lasts without being reached. Nodes that have each had the
+	// server to themselves must not all use their limits at once.
+	unusedLimitTTL = 5 * time.Second
+	// If more than maxQueuedWrites writes of the whole fabric are ahead of one, its node lowers its
+	// limit towards sharedInFlight, however fast the server is. If the disk then suddenly slows
+	// down, the queue is already short.
+	maxQueuedWrites = 128
+	sharedInFlight  = 4
+	// maxQueueDelay is how much longer than the baseline a request may take before it counts as
+	// slow. It is a small part of the shortest lease.
+	maxQueueDelay = 50 * time.Millisecond
+	// Hundreds of nodes can fill the server's queue with one request each. So if a request exceeds
+	// maxQueueDelay by more than cooldownThreshold although the limit is 1, its slot stays taken
+	// for cooldownFactor times the rest, up to maxCooldown.
+	cooldownThreshold = 150 * time.Millisecond
+	cooldownFactor    = 4
+	maxCooldown       = time.Second
+	// The baseline is the duration of the fastest request. That counts for baselineTTL, because the
+	// bucket may move to a more distant server. The baseline exceeds the fastest read by at most
+	// maxStoreTime, so that a lasting overload is not taken for distance.
+	baselineTTL  = time.Minute
+	maxStoreTime = 250 * time.Millisecond
+)
+
+// An inFlightLimit decides how many requests a [Throttle] allows in flight. Each slow request
+// lowers the limit by one, and each fast one raises it by one if it was reached.
+type inFlightLimit struct {
+	allowed   int
+	reachedAt time.Time
+
+	fastest, fastestRead recentMinimum
+	// transit is the part of a request's duration that is put down to distance. It follows the
+	// baseline, but rises only while few requests are allowed, so that a queue that they cause is
+	// not taken for it.
+	transit time.Duration
+	// expected is how long the next request will probably take.
+	expected time.Duration
+}
+
+// A sample is the state of the limit when a request was sent.
+type sample struct {
+	sent     time.Time
+	allowed  int
+	expected time.Duration
+}
+
+// An outcome says how a request has ended.
+type outcome uint8
+
+const (
+	succeeded  outcome = iota
+	rejected           // the reply is an error, which may have taken less time than a write
+	unanswered         // there was no connection, no responder, or no reply in time
+	abandoned          // the caller has stopped waiting for the reply
+)
+
+func outcomeOf(ctx context.Context, err error) outcome {
+	switch {
+	case err == nil:
+		return succeeded
+	case IsAPIError(err):
+		return rejected
+	case ctx.Err() != nil:
+		return abandoned
+	}
+	return unanswered
+}
+
+// expire lowers a limit that has not been reached for unusedLimitTTL.
+func (l *inFlightLimit) expire(inFlight int) {
+	if time.Since(l.reachedAt) > unusedLimitTTL {
+		l.allowed = min(l.allowed, inFlight+initialInFlight)
+	}
+}
+
+// begin notes that a request is sent. inFlight includes it.
+func (l *inFlightLimit) begin(inFlight int) sample {
+	now := time.Now()
+	if inFlight >= l.allowed {
+		l.reachedAt = now
+	}
+	return sample{sent: now, allowed: l.allowed, expected: l.expected}
+}
+
+// end notes that a request has ended, and returns for how much longer its slot must stay taken.
+// inFlight includes the request, and ahead is that of [Throttle.release].
+func (l *inFlightLimit) end(s sample, result outcome, ahead uint64, inFlight int) time.Duration {
+	took := time.Since(s.sent)
+	switch result {
+	case abandoned:
+		// The server still has the request. If its slot were free at once, callers with short
+		// deadlines could fill the server's queue. The estimate doubles until there is a reply.
+		l.expected = min(2*max(s.expected, took), minRequestTimeout)
+		return l.expected - took
+	case unanswered:
+		// The cause may be an outage, which must not delay the requests after it.
+		if l.allowed > initialInFlight {
+			l.allowed--
+		}
+		return 0
+	case succeeded:
+		if l.fastest.add(took) && (l.baseline() < l.transit || l.allowed <= sharedInFlight) {
+			l.transit = l.baseline()
+		}
+	case rejected:
+	}
+	l.expected = took
+
+	// The writes that the server has stored while the request was in transit have not delayed it.
+	queued := 0.0
+	if took > l.transit {
+		queued = float64(ahead) * float64(took-l.transit) / float64(took)
+	}
+	longQueue := queued > maxQueuedWrites
+
+	switch excess := took - l.baseline() - maxQueueDelay; {
+	case excess > 0 && l.allowed > 1, longQueue && l.allowed > sharedInFlight:
+		l.allowed--
+	case excess > cooldownThreshold && s.allowed == 1: // an election delays requests only once
+		return min(cooldownFactor*(excess-cooldownThreshold), maxCooldown)
+	case excess <= 0 && inFlight >= l.allowed && (!longQueue || l.allowed < sharedInFlight):
+		l.allowed = min(l.allowed+1, maxInFlight)
+	}
+	return 0
+}
+
+// baseline returns how long a request takes if none is ahead of it.
+func (l *inFlightLimit) baseline() time.Duration {
+	if l.fastest.at.IsZero() {
+		return l.fastestRead.value
+	}
+	return min(l.fastest.value, l.fastestRead.value+maxStoreTime)
+}
+
+// A recentMinimum is the shortest duration within about baselineTTL.
+type recentMinimum struct {
+	value time.Duration
+	at    time.Time
+}
+
+// add reports whether d is the new minimum.
+func (m *recentMinimum) add(d time.Duration) bool {
+	if d > m.value && time.Since(m.at) <= baselineTTL {
+		return false
+	}
+	*m = recentMinimum{d, time.Now()}
+	return true
+}

@@ -1,0 +1,202 @@
+package kv
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/pause"
+)
+
+// An election delays all requests in flight, which is no reason for a pause. A request that is slow
+// although it is the only one is a reason.
+func TestThrottleCoolsDownOnlyAfterALoneRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		th := NewThrottle()
+		request := func(d time.Duration) (waited time.Duration) {
+			began := time.Now()
+			_ = th.Do(t.Context(), func() error { time.Sleep(d); return nil })
+			return time.Since(began) - d
+		}
+		request(time.Millisecond)
+
+		var wg sync.WaitGroup
+		for range initialInFlight {
+			wg.Go(func() { request(time.Second) })
+		}
+		wg.Wait()
+		if got := request(time.Second); got != 0 {
+			t.Errorf("after an election, the next request waited %v, want 0", got)
+		}
+		if got := request(time.Millisecond); got != maxCooldown {
+			t.Errorf("after a slow request alone, the next waited %v, want %v", got, maxCooldown)
+		}
+	})
+}
+
+// requestIn makes a request whose reply takes the time took, and returns how long it has waited for
+// its turn.
+func requestIn(ctx context.Context, th *Throttle, lane Lane, took time.Duration) time.Duration {
+	began := time.Now()
+	s, err := th.acquire(ctx, lane, false)
+	waited := time.Since(began)
+	if err == nil {
+		th.release(s, outcomeOf(ctx, pause.For(ctx, took)), 0)
+	}
+	return waited
+}
+
+// startBurst starts n requests, and returns when all of them are in flight or waiting.
+func startBurst(ctx context.Context, th *Throttle, lane Lane, n int, took time.Duration) (wait func()) {
+	var wg sync.WaitGroup
+	for range n {
+		wg.Go(func() { requestIn(ctx, th, lane, took) })
+	}
+	synctest.Wait()
+	return wg.Wait
+}
+
+func TestLaneOf(t *testing.T) {
+	group := bucketkey.GroupRoster("members")
+	for key, want := range map[string]Lane{
+		bucketkey.Open:                                 laneBypass,
+		bucketkey.Session("a"):                         laneBypass,
+		bucketkey.PIDClaim("a"):                        laneBypass,
+		bucketkey.View(bucketkey.MembersRoster):        laneBypass,
+		bucketkey.RosterClaim(bucketkey.MembersRoster): laneBypass,
+		bucketkey.View(group):                          LaneRelease,
+		bucketkey.RosterClaim(group):                   LaneRelease,
+		bucketkey.GroupMember("g", "a"):                LaneRelease,
+		bucketkey.Election("e"):                        laneClaim,
+		bucketkey.Fence("g", "1"):                      laneClaim,
+		bucketkey.Lock("1"):                            laneLock,
+		bucketkey.GroupValue("g", "k"):                 LaneValue,
+		bucketkey.ElectionValue("e", "k"):              LaneValue,
+		bucketkey.JobFollower("a", "j"):                laneReport,
+	} {
+		if got := laneOf(t.Context(), key); got != want {
+			t.Errorf("laneOf(%s) = %d, want %d", key, got, want)
+		}
+	}
+}
+
+func TestThrottleLanesTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const took = 10 * time.Millisecond
+		th := NewThrottle()
+		defer startBurst(t.Context(), th, LaneRelease, 1000, took)()
+		defer startBurst(t.Context(), th, laneCheckpoint, 1000, took)()
+
+		for _, lane := range []Lane{laneBypass, laneClaim, laneReport} {
+			if got := requestIn(t.Context(), th, lane, took); got > took {
+				t.Errorf("a request in lane %d waited %v, want at most %v", lane, got, took)
+			}
+		}
+	})
+}
+
+// Requests that get no reply, such as denied ones, block only their own lane. A checkpoint leaves
+// that lane when a handover begins.
+func TestThrottleKeepsASlotForOtherLanes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		th := NewThrottle()
+		defer startBurst(t.Context(), th, laneCheckpoint, 10, time.Minute)()
+		if got := requestIn(t.Context(), th, LaneRelease, 0); got != 0 {
+			t.Errorf("a release waited %v, want 0", got)
+		}
+
+		handover := make(chan struct{})
+		time.AfterFunc(time.Second, func() { close(handover) })
+		if got := requestIn(AsCheckpoint(t.Context(), handover), th, laneCheckpoint, 0); got != time.Second {
+			t.Errorf("the last checkpoint waited %v, want the second until its handover", got)
+		}
+	})
+}
+
+func TestThrottleLimit(t *testing.T) {
+	for _, rtt := range []time.Duration{time.Millisecond, 50 * time.Millisecond, 600 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			th := NewThrottle()
+			th.noteRead(rtt)
+			wantLimit := func(after string, want int) {
+				if got := th.limit.allowed; got != want {
+					t.Errorf("round trip of %v: the limit after %s is %d, want %d", rtt, after, got, want)
+				}
+			}
+
+			startBurst(t.Context(), th, LaneValue, 200, rtt)()
+			wantLimit("a burst", maxInFlight)
+			for range 2 * maxInFlight {
+				_ = th.Do(t.Context(), func() error { return errors.New("no responders") })
+			}
+			wantLimit("an outage", initialInFlight)
+
+			startBurst(t.Context(), th, LaneValue, 200, rtt)()
+			time.Sleep(2 * unusedLimitTTL)
+			requestIn(t.Context(), th, LaneValue, rtt)
+			wantLimit("an idle period", initialInFlight)
+		})
+	}
+}
+
+// In a long queue, each request gets its turn just before its deadline. The server still has to
+// handle it.
+func TestThrottleCountsAbandonedRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		th := NewThrottle()
+		var sent atomic.Int32
+		var wg sync.WaitGroup
+		for range 1000 {
+			time.Sleep(time.Millisecond)
+			wg.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+				defer cancel()
+				_ = th.Do(ctx, func() error {
+					sent.Add(1)
+					return pause.For(ctx, time.Minute)
+				})
+			})
+		}
+		wg.Wait()
+		if got := sent.Load(); got > 20 {
+			t.Errorf("%d requests were sent without a reply, want at most 20", got)
+		}
+	})
+}
+
+// Replies, deadlines and handovers coincide at random.
+func TestThrottleLosesNoSlot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		th := NewThrottle()
+		var wg sync.WaitGroup
+		for seed := range uint64(100) {
+			wg.Go(func() {
+				r := rand.New(rand.NewPCG(seed, 0))
+				delay := func() time.Duration { return time.Duration(r.IntN(5)) * 20 * time.Millisecond }
+				for range 50 {
+					handover := make(chan struct{})
+					time.AfterFunc(delay(), func() { close(handover) })
+					ctx, cancel := context.WithTimeout(AsCheckpoint(t.Context(), handover), 3*delay())
+					requestIn(ctx, th, Lane(r.IntN(int(laneCount))), delay())
+					cancel()
+				}
+			})
+		}
+		wg.Wait()
+		time.Sleep(time.Minute)
+
+		th.mu.Lock()
+		defer th.mu.Unlock()
+		for lane := range laneCount {
+			if l := &th.lanes[lane]; l.inFlight != 0 || l.waiting.Len() != 0 {
+				t.Errorf("lane %d has %d slots and %d waiting requests, want none", lane, l.inFlight, l.waiting.Len())
+			}
+		}
+	})
+}
