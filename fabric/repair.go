@@ -13,6 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/mail"
 	"github.com/natsfabric/natsfabric/internal/names"
+	"github.com/natsfabric/natsfabric/internal/outage"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
@@ -69,7 +70,7 @@ func withAdminConn(ctx context.Context, cfg Config, what string, pids []PID, wor
 				continue
 			}
 		}
-		return fmt.Errorf("%s %s/%s: %w", what, cfg.Cluster, cfg.Env, explain(err))
+		return outage.ExplainWrite(ctx, fmt.Errorf("%s %s/%s: %w", what, cfg.Cluster, cfg.Env, explain(err)))
 	}
 }
 
