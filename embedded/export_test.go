@@ -1,6 +1,12 @@
 package embedded
 
-import "github.com/nats-io/nats-server/v2/server"
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+)
 
 // IsUp reports whether a member of the cluster is up, as far as s knows.
 func IsUp(s *Server, name string) bool { return isUp(s.current().srv, name) }
@@ -30,4 +36,29 @@ func RaftGroupOf(s *Server, stream string) (string, server.RaftzGroup) {
 		}
 	}
 	return "", server.RaftzGroup{}
+}
+
+// RunPeerMonitor runs a monitor on s with the caller's ticks, until ctx ends.
+func RunPeerMonitor(ctx context.Context, s *Server, ticks <-chan time.Time) error {
+	m, err := s.newPeerMonitor(s.current())
+	if err == nil {
+		m.run(ctx, ticks)
+	}
+	return err
+}
+
+// MonitoredGroups returns the Raft groups in which s would start early elections.
+func MonitoredGroups(s *Server) map[string]server.RaftzGroup {
+	return (&peerMonitor{srv: s.current().srv}).raftGroups()
+}
+
+// CountHeartbeatReceivers returns how many peers have subscribed to the heartbeats of s.
+func CountHeartbeatReceivers(s *Server) (n int) {
+	status, _ := s.current().srv.Routez(&server.RoutezOptions{Subscriptions: true})
+	for _, route := range status.Routes {
+		if slices.Contains(route.Subs, heartbeatSubject) {
+			n++
+		}
+	}
+	return n
 }

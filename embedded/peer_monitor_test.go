@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -173,7 +174,90 @@ func TestMonitorSurvivesRestart(t *testing.T) {
 	}
 }
 
-// A logRecorder keeps the warnings of a server, each with its attributes.
+// TestMonitorMeasuresDelays gives a monitor late ticks and a distant peer.
+func TestMonitorMeasuresDelays(t *testing.T) {
+	natstest.Gate(t)
+	t.Parallel()
+	var log logRecorder
+	cfgs := memberConfigs(t)
+	cfgs[0].NoEarlyElections = true // the test runs its monitor
+	cfgs[0].Logger = log.logger()
+	routeThroughProxy(t, cfgs, 0, 1).Delay(60 * time.Millisecond)
+	routeThroughProxy(t, cfgs, 1, 0).Delay(60 * time.Millisecond)
+	srvs := startAll(t, cfgs)
+	if _, ok := embedded.MonitoredGroups(srvs[0])["_meta_"]; !ok {
+		t.Error("the metadata group gets no early elections")
+	}
+
+	ticks := make(chan time.Time)
+	stopped := natstest.Go(func() error { return embedded.RunPeerMonitor(t.Context(), srvs[0], ticks) })
+	t.Cleanup(func() { natstest.Check(t, <-stopped) })
+	tickUntil := func(what string, ok func() bool) {
+		t.Helper()
+		natstest.Eventually(t, what, func() bool {
+			ticks <- (<-time.After(detector.TickInterval)).Add(-time.Second)
+			return ok()
+		})
+	}
+	tickUntil("starvation and distance in the log", func() bool {
+		return len(log.containing("starved=true")) > 0 && len(log.containing("distant=true")) > 0
+	})
+
+	var reported atomic.Bool
+	natstest.Subscribe(t, connectAsSystem(t, srvs[0]), embedded.ReportSubject, func(m *nats.Msg) {
+		if string(m.Data) == `{"from":"n1","missing":["n3"],"starved":true}` {
+			reported.Store(true)
+		}
+	})
+	shutdown(t, srvs[2])
+	tickUntil("the report of a starved server", reported.Load)
+}
+
+// TestLargeMessagesStartNoElection keeps the routes of Raft and of the clients busy for 2.5 s,
+// with one message each. The sender must not even be missed. If that fails with a new version of
+// nats-server, check which route the account of the heartbeats gets.
+func TestLargeMessagesStartNoElection(t *testing.T) {
+	natstest.Gate(t)
+	t.Parallel()
+	cfgs := memberConfigs(t)
+	for _, link := range [][2]int{{0, 1}, {1, 0}} {
+		routeThroughProxy(t, cfgs, link[0], link[1]).Rate(400_000)
+	}
+	srvs := startAll(t, cfgs)
+	natstest.Eventually(t, "heartbeats", func() bool { return embedded.CountHeartbeatReceivers(srvs[0]) == 2 })
+
+	senders := []*nats.Conn{connect(t, srvs[0]), connectAsSystem(t, srvs[0])}
+	for i, receiver := range []*nats.Conn{connect(t, srvs[1]), connectAsSystem(t, srvs[1])} {
+		natstest.Subscribe(t, receiver, "large", func(m *nats.Msg) { m.Respond(nil) })
+		retry(t, "reach the receiver", time.Second, func(ctx context.Context) error {
+			_, err := senders[i].RequestWithContext(ctx, "large", nil)
+			return err
+		})
+	}
+	var missed atomic.Int64
+	natstest.Subscribe(t, connectAsSystem(t, srvs[1]), embedded.ReportSubject, func(m *nats.Msg) {
+		if strings.HasPrefix(string(m.Data), `{"from":"n2","missing":["n1"`) {
+			missed.Add(1)
+		}
+	})
+
+	began := time.Now()
+	var wg sync.WaitGroup
+	for _, sender := range senders {
+		wg.Go(func() {
+			_, err := sender.Request("large", make([]byte, 1e6), time.Minute)
+			if took := time.Since(began); err != nil || took < 2*time.Second {
+				t.Errorf("the large message took %v, with the error %v; want over 2 s", took, err)
+			}
+		})
+	}
+	wg.Wait()
+	if n := missed.Load(); n > 0 {
+		t.Errorf("n2 has missed n1 at %d ticks, want none", n)
+	}
+}
+
+// A logRecorder keeps the log of a server, each line with its attributes.
 type logRecorder struct {
 	mu    sync.Mutex
 	lines []string
@@ -181,7 +265,7 @@ type logRecorder struct {
 
 func (l *logRecorder) logger() *slog.Logger {
 	return natstest.OnLog(func(r slog.Record) {
-		if r.Level < slog.LevelWarn {
+		if r.Level < slog.LevelInfo {
 			return
 		}
 		parts := []string{r.Message}

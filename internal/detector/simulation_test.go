@@ -10,8 +10,15 @@ import (
 )
 
 const (
-	step     = 5 * time.Millisecond  // the resolution of the simulated time
-	maxDelay = 20 * time.Millisecond // of a message on a working link
+	step      = 5 * time.Millisecond  // the resolution of the simulated time
+	maxJitter = 20 * time.Millisecond // of a message on a working link
+)
+
+// Two servers have these routes between them. Each delivers its messages in order.
+const (
+	systemRoute = iota // for Raft, pings and reports
+	heartbeatRoute
+	routesPerPeer
 )
 
 // A simulation runs detectors over links that behave like TCP: a cut link delays its messages until
@@ -23,24 +30,34 @@ type simulation struct {
 	cutLinks map[[2]int]bool
 	busy     bool // the servers exchange other traffic too
 	verdicts []timedVerdict
+
+	bandwidth int // of each link, in bytes a second
 }
 
 type simServer struct {
 	name     string
-	starts   int
+	id       string
 	detector *detector.Detector
 	nextTick time.Duration
 	down     bool
 	paused   bool
-	starved  bool           // most of its ticks are late
-	inbox    [][]simMessage // by sender
-	received []int64        // by sender
+	starved  bool                      // most of its ticks are late
+	routes   [][routesPerPeer]simRoute // by sender
+
+	distance   time.Duration // the round trip of a link is the greater distance of its ends
+	heartbeats bool          // false for a server of an earlier release
 }
 
-func (s *simServer) id() string { return fmt.Sprint(s.name, "/", s.starts) }
+// A simRoute is the receiving end of a route. Like nats-server, it counts only complete messages.
+type simRoute struct {
+	inFlight  []simMessage
+	busyUntil time.Duration // when the sender will have written its last message
+	received  int64
+}
 
 type simMessage struct {
 	arrival time.Duration
+	size    int // 0 if it is negligible
 	ping    bool
 	report  *detector.Report
 }
@@ -55,8 +72,9 @@ type timedVerdict struct {
 func newSimulation(seed uint64, servers int) *simulation {
 	s := &simulation{rand: rand.New(rand.NewPCG(seed, uint64(servers))), cutLinks: map[[2]int]bool{}}
 	s.busy = s.rand.IntN(2) == 0
+	s.bandwidth = 100e6
 	for i := range servers {
-		s.servers = append(s.servers, &simServer{name: serverName(i)})
+		s.servers = append(s.servers, &simServer{name: serverName(i), heartbeats: s.rand.IntN(3) > 0})
 	}
 	for i := range servers {
 		s.start(i)
@@ -74,18 +92,26 @@ func (s *simulation) between(low, high time.Duration) time.Duration {
 // start starts or restarts a server, with new routes.
 func (s *simulation) start(i int) {
 	srv := s.servers[i]
-	srv.starts++
+	srv.id = fmt.Sprint(srv.name, "/", s.now)
 	srv.down = false
 	srv.detector = detector.New(srv.name, len(s.servers))
 	srv.nextTick = s.now + s.between(step, detector.TickInterval)
-	srv.inbox = make([][]simMessage, len(s.servers))
-	srv.received = make([]int64, len(s.servers))
+	srv.routes = make([][routesPerPeer]simRoute, len(s.servers))
+	s.reconnect(i)
+}
+
+// reconnect replaces the routes of a server, so that their counters begin at zero.
+func (s *simulation) reconnect(i int) {
+	clear(s.servers[i].routes)
 	for _, other := range s.servers {
-		if other.inbox != nil {
-			other.inbox[i] = nil
-			other.received[i] = 0
+		if other.routes != nil {
+			other.routes[i] = [routesPerPeer]simRoute{}
 		}
 	}
+}
+
+func (s *simulation) roundTrip(a, b int) time.Duration {
+	return max(s.servers[a].distance, s.servers[b].distance)
 }
 
 func (s *simulation) setCut(a, b int, cut bool) {
@@ -115,31 +141,37 @@ func (s *simulation) run(d time.Duration) {
 			}
 			s.deliver(i)
 			if s.busy {
-				s.send(i, s.rand.IntN(len(s.servers)), simMessage{})
+				s.send(i, s.rand.IntN(len(s.servers)), systemRoute, simMessage{})
 			}
 		}
 	}
 }
 
-func (s *simulation) send(from, to int, m simMessage) {
-	if from != to {
-		m.arrival = s.now + s.between(0, maxDelay)
-		s.servers[to].inbox[from] = append(s.servers[to].inbox[from], m)
+func (s *simulation) send(from, to, route int, m simMessage) {
+	if from == to {
+		return
 	}
+	r := &s.servers[to].routes[from][route]
+	r.busyUntil = max(r.busyUntil, s.now) + time.Duration(m.size)*time.Second/time.Duration(s.bandwidth)
+	m.arrival = r.busyUntil + s.roundTrip(from, to)/2 + s.between(0, maxJitter)
+	r.inFlight = append(r.inFlight, m)
 }
 
 func (s *simulation) deliver(to int) {
 	srv := s.servers[to]
 	for from := range s.servers {
-		for len(srv.inbox[from]) > 0 && srv.inbox[from][0].arrival <= s.now && !s.cutLinks[[2]int{from, to}] {
-			m := srv.inbox[from][0]
-			srv.inbox[from] = srv.inbox[from][1:]
-			srv.received[from]++
-			if m.ping {
-				s.send(to, from, simMessage{})
-			}
-			if m.report != nil {
-				srv.detector.Receive(*m.report)
+		for route := range routesPerPeer {
+			r := &srv.routes[from][route]
+			for len(r.inFlight) > 0 && r.inFlight[0].arrival <= s.now && !s.cutLinks[[2]int{from, to}] {
+				m := r.inFlight[0]
+				r.inFlight = r.inFlight[1:]
+				r.received += int64(max(m.size, 1))
+				if m.ping {
+					s.send(to, from, systemRoute, simMessage{})
+				}
+				if m.report != nil {
+					srv.detector.Receive(*m.report)
+				}
 			}
 		}
 	}
@@ -148,9 +180,13 @@ func (s *simulation) deliver(to int) {
 func (s *simulation) tick(i int) {
 	srv := s.servers[i]
 	var routes []detector.Route
-	for _, j := range s.others(i) {
-		if peer := s.servers[j]; !peer.down {
-			routes = append(routes, detector.Route{Peer: peer.name, ServerID: peer.id(), Received: srv.received[j]})
+	for j, peer := range s.servers {
+		if j == i || peer.down {
+			continue
+		}
+		for _, r := range srv.routes[j] {
+			rtt := time.Millisecond + s.roundTrip(i, j) + max(r.busyUntil-s.now, 0)
+			routes = append(routes, detector.Route{Peer: peer.name, ServerID: peer.id, Received: r.received, RTT: rtt})
 		}
 	}
 
@@ -163,11 +199,14 @@ func (s *simulation) tick(i int) {
 	v := srv.detector.Tick(delay, routes)
 	s.verdicts = append(s.verdicts, timedVerdict{Verdict: v, at: s.now, server: i})
 	for j, peer := range s.servers {
-		if slices.Contains(v.Ping, peer.id()) {
-			s.send(i, j, simMessage{ping: true})
+		if srv.heartbeats && peer.heartbeats {
+			s.send(i, j, heartbeatRoute, simMessage{})
+		}
+		if slices.Contains(v.Ping, peer.id) {
+			s.send(i, j, systemRoute, simMessage{ping: true})
 		}
 		if len(v.Missing) > 0 {
-			s.send(i, j, simMessage{report: &detector.Report{From: srv.name, Missing: v.Missing, Starved: v.Starved}})
+			s.send(i, j, systemRoute, simMessage{report: &detector.Report{From: srv.name, Missing: v.Missing, Starved: v.Starved}})
 		}
 	}
 }
