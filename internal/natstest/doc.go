@@ -5,7 +5,7 @@
 // [StartProcesses] start several servers that form one JetStream cluster.
 //
 // A [Link] is an in-process network path to a server that can be cut. A [Proxy] is the same for TCP in real
-// time. Both can also add latency and limit bandwidth.
+// time. Both can also add latency and limit bandwidth. A [Disk] makes writes take time.
 //
 // [Check] and [Must] are for steps that must succeed, and [Await] and [Eventually] for waits with a
 // timeout.

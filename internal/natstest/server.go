@@ -33,6 +33,7 @@ type Server struct {
 	srv   *server.Server // nil while down
 	conns []*nats.Conn
 	links []*Link
+	disks []*Disk
 }
 
 // Start starts a server on a free port of the loopback interface, in real time. Each function in tune may
@@ -128,13 +129,19 @@ func (s *Server) Stop() {
 	s.mu.Lock()
 	srv := s.srv
 	s.srv = nil
+	disks := s.disks
 	s.mu.Unlock()
-	if srv != nil {
-		if s.opts.DontListen {
-			deleteHistoryStreams(srv)
-		}
-		srv.Shutdown()
-		srv.WaitForShutdown()
+	if srv == nil {
+		return
+	}
+
+	if s.opts.DontListen {
+		deleteHistoryStreams(srv)
+	}
+	srv.Shutdown()
+	srv.WaitForShutdown()
+	for _, d := range disks {
+		d.detach()
 	}
 }
 
@@ -152,11 +159,16 @@ func (s *Server) start() {
 	opts := s.opts.Clone()
 	s.mu.Lock()
 	opts.Port = s.port // a restarted server keeps its port
+	disks := s.disks
 	s.mu.Unlock()
 	srv, err := startServer(opts, s.log)
 	if err != nil {
 		s.t.Fatalf("natstest: %v", err)
 	}
+	for _, d := range disks {
+		s.attachDisk(d, srv)
+	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.srv = srv
