@@ -22,7 +22,8 @@ type Lock struct {
 	timer    *work.Timer             // runs until the lock is released
 	ctx      context.Context         // that of scope
 	cancel   context.CancelCauseFunc // tells the work to stop
-	// stopWatching unregisters the functions that end the lock with the lease and with the node.
+	// stopWatching unregisters the functions that end the lock with the lease and with the node,
+	// and its grace.
 	stopWatching func()
 }
 
@@ -48,7 +49,13 @@ func newLock(r *request, hold *lease.Hold, token uint64, slot int) *Lock {
 			time.AfterFunc(r.cfg.Grace, r.withdraw)
 		}
 	})
-	l.stopWatching = func() { stopLease(); stopLeave() }
+
+	stopEarlyRenewals := r.worker.session.RenewEarly(r.cfg.Grace)
+	l.stopWatching = func() {
+		stopLease()
+		stopLeave()
+		stopEarlyRenewals()
+	}
 	return l
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"strings"
 	"sync/atomic"
@@ -73,23 +74,91 @@ func forEachPhase(t *testing.T, s *lease.Session, f func(phase time.Duration)) {
 	}
 }
 
+// commandGrace is the default grace of the commands that fabric-node runs.
+const commandGrace = 1100 * time.Millisecond
+
+// survivedElections lists how long an election a term must outlast.
+var survivedElections = []struct{ lease, grace, election time.Duration }{
+	{5 * time.Second, time.Second, 2300 * time.Millisecond},
+	{15 * time.Second, 0, 10 * time.Second},
+	{15 * time.Second, commandGrace, 10 * time.Second},
+	{15 * time.Second, 3 * time.Second, 9500 * time.Millisecond}, // as a strict share
+}
+
+// rejectRequests answers all writes with "no responders" for d, and drops other requests, as the
+// servers do after their leader has crashed.
+func (s *simServer) rejectRequests(d time.Duration) {
+	s.setScript(func(m message) bool {
+		if strings.HasPrefix(m.subject, simKV) {
+			s.route(m.reply, noResponders, nil)
+		}
+		return true
+	})
+	time.Sleep(d)
+	s.setScript(nil)
+}
+
 func TestTermOutlastsAnElection(t *testing.T) {
-	for term, election := range map[time.Duration]time.Duration{
-		5 * time.Second:  2300 * time.Millisecond,
-		15 * time.Second: 9 * time.Second,
-	} {
+	for _, c := range survivedElections {
 		scriptedReplicas(t, 3, func(t *testing.T, w *simWorld) {
-			a := crashAtEnd(t, w.join(t, "a", term))
-			g := acquire(t, a, "c.e.x", time.Second)
-			forEachPhase(t, a, func(phase time.Duration) {
-				w.s.dropRequests(election)
-				time.Sleep(term)
-				if err := context.Cause(g.Context()); err != nil {
-					t.Fatalf("lease %v, an election of %v that began %v after a renewal: %v", term, election, phase, err)
-				}
-			})
+			a := crashAtEnd(t, w.join(t, "a", c.lease))
+			g := acquire(t, a, "c.e.x", c.grace)
+			for _, elect := range []func(time.Duration){w.s.dropRequests, w.s.rejectRequests} {
+				forEachPhase(t, a, func(phase time.Duration) {
+					elect(c.election)
+					time.Sleep(c.lease)
+					if err := context.Cause(g.Context()); err != nil {
+						t.Fatalf("lease %v, grace %v, an election that began %v after a renewal: %v", c.lease, c.grace, phase, err)
+					}
+				})
+			}
 		})
 	}
+}
+
+func TestLapseNamesTheElection(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		replicas int
+		lease    time.Duration
+		outage   func(*simServer, time.Duration)
+		remedy   string // empty if the log must name no election
+	}{
+		{"a frozen leader", 3, 5 * time.Second, (*simServer).dropRequests, "lease of 15s"},
+		{"a crashed leader", 3, 5 * time.Second, (*simServer).rejectRequests, "lease of 15s"},
+		{"a long lease", 3, 15 * time.Second, (*simServer).rejectRequests, "majority"},
+		{"one server", 1, 5 * time.Second, (*simServer).rejectRequests, ""},
+	} {
+		scriptedReplicas(t, c.replicas, func(t *testing.T, w *simWorld) {
+			causes := make(chan string, 1) // one lapse is logged
+			log := natstest.OnLog(func(r slog.Record) {
+				for attr := range r.Attrs {
+					if r.Level == slog.LevelWarn && attr.Key == "err" {
+						causes <- attr.Value.String()
+					}
+				}
+			})
+			crashAtEnd(t, startIn(t, w.open(t, "a", c.lease), lease.Config{PID: "a", Lease: c.lease, Logger: log}))
+			c.outage(w.s, c.lease)
+
+			got := natstest.Await(t, "the warning", causes)
+			if strings.Contains(got, "electing") != (c.remedy != "") || !strings.Contains(got, c.remedy) {
+				t.Errorf("%s: logged %q, want the remedy %q", c.name, got, c.remedy)
+			}
+		})
+	}
+}
+
+func TestReconnectEndsTheBackoff(t *testing.T) {
+	scripted(t, func(t *testing.T, w *simWorld) {
+		a := crashAtEnd(t, w.join(t, "a", simLongest))
+		for range 5 {
+			a.RenewNow()
+			w.s.rejectRequests(time.Second)
+			a.Reconnected()
+			natstest.Check(t, a.Confirm(within(t, 20*time.Millisecond)))
+		}
+	})
 }
 
 // A clusterDialer connects each time over a new link, as if to another server.
@@ -105,41 +174,43 @@ func (d *clusterDialer) Dial(string, string) (net.Conn, error) {
 }
 
 // joinCluster starts a session on a connection that is set up as a node's.
-func (w *simWorld) joinCluster(t *testing.T, pid string) (*lease.Session, *clusterDialer, *nats.Conn) {
+func (w *simWorld) joinCluster(t *testing.T, pid string, term time.Duration) (*lease.Session, *clusterDialer, *nats.Conn) {
 	dialer, log := &clusterDialer{s: w.s}, simLogger(pid)
 	c := natstest.Must(conn.Dial(t.Context(), conn.Config{
 		URL: "127.0.0.1:1,127.0.0.1:2", Options: []nats.Option{nats.SetCustomDialer(dialer)},
-		Subjects: wire.NewSubjects("test", "production", pid), Lease: simLongest, Logger: log,
+		Subjects: wire.NewSubjects("test", "production", pid), Lease: term, Logger: log,
 	}))(t)
 	t.Cleanup(c.Close)
 
-	b := w.bucket(c.NC, simLongest, log)
+	b := w.bucket(c.NC, term, log)
 	natstest.Check(t, b.Open(t.Context()))
-	s := crashAtEnd(t, startIn(t, b, lease.Config{PID: pid, Lease: simLongest, Logger: log, CheckServer: c.CheckServer}))
+	s := crashAtEnd(t, startIn(t, b, lease.Config{PID: pid, Lease: term, Logger: log, CheckServer: c.CheckServer}))
 	c.NC.SetReconnectHandler(func(*nats.Conn) { s.Reconnected() })
 	return s, dialer, c.NC
 }
 
 func TestTermOutlastsTheSilenceOfItsServer(t *testing.T) {
-	scriptedReplicas(t, 3, func(t *testing.T, w *simWorld) {
-		a, dialer, nc := w.joinCluster(t, "a")
-		g := acquire(t, a, "c.e.x", time.Second)
-		forEachPhase(t, a, func(phase time.Duration) {
-			natstest.Flush(t, nc) // the connection is busy until the last moment
-			dialer.link.Load().set(false, false, true)
-			w.s.dropRequests(2300 * time.Millisecond)
-			time.Sleep(simLongest)
-			if err := context.Cause(g.Context()); err != nil {
-				t.Fatalf("the server went silent %v after a renewal: %v", phase, err)
-			}
+	for _, c := range survivedElections {
+		scriptedReplicas(t, 3, func(t *testing.T, w *simWorld) {
+			a, dialer, nc := w.joinCluster(t, "a", c.lease)
+			g := acquire(t, a, "c.e.x", c.grace)
+			forEachPhase(t, a, func(phase time.Duration) {
+				natstest.Flush(t, nc) // the connection is busy until the last moment
+				dialer.link.Load().set(false, false, true)
+				w.s.dropRequests(c.election)
+				time.Sleep(c.lease)
+				if err := context.Cause(g.Context()); err != nil {
+					t.Fatalf("lease %v, grace %v, the server went silent %v after a renewal: %v", c.lease, c.grace, phase, err)
+				}
+			})
 		})
-	})
+	}
 }
 
 // A reconnect would lose the plain messages that are in flight.
 func TestConnectionOutlastsAStallAndAnElection(t *testing.T) {
 	scriptedReplicas(t, 3, func(t *testing.T, w *simWorld) {
-		a, dialer, nc := w.joinCluster(t, "a")
+		a, dialer, nc := w.joinCluster(t, "a", simLongest)
 		forEachPhase(t, a, func(time.Duration) {
 			link := dialer.link.Load()
 			link.set(false, false, false)
