@@ -15,6 +15,9 @@ import (
 
 const sigContinue = syscall.SIGCONT
 
+// errExecFormat is the error of starting a file that is no program for this system.
+const errExecFormat = syscall.ENOEXEC
+
 // signalNames are the signals that a user may choose to notify a command of a change.
 var signalNames = map[string]syscall.Signal{
 	"HUP": syscall.SIGHUP, "INT": syscall.SIGINT, "QUIT": syscall.SIGQUIT, "TERM": syscall.SIGTERM,
@@ -34,9 +37,22 @@ func ExitBySignal(sig syscall.Signal) {
 	}
 }
 
-func setProcessGroup(cmd *exec.Cmd) {
+// startInGroup starts cmd in a process group of its own.
+func startInGroup(cmd *exec.Cmd) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	dieWithParent(cmd.SysProcAttr)
+	return cmd.Start()
+}
+
+// releaseGroup does nothing, because a process group ends with its last process.
+func releaseGroup(int) {}
+
+// exitSignal returns the signal that has ended the process, or 0.
+func exitSignal(state *os.ProcessState) syscall.Signal {
+	if status, ok := state.Sys().(syscall.WaitStatus); ok && status.Signaled() {
+		return status.Signal()
+	}
+	return 0
 }
 
 // signalGroup sends sig to all processes of the group. It is no error if there are none.

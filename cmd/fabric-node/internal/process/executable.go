@@ -59,13 +59,39 @@ func commandError(name string, err error) error {
 		return nil
 	case strings.ContainsAny(name, " \t") && (errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist)):
 		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q not found: the quotes turn the program and its arguments into one word", strings.Fields(name + " ?")[0]+" ..."),
-			Hint: "leave out the quotes around the command; for pipes and variables, write: -- sh -c '...'"}
+			Hint: "leave out the quotes around the command; for pipes and variables, write: -- " + shellExample}
 	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
-		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q not found", name), Hint: "is it in PATH? see: command -v " + advice.Quote(name)}
-	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.ENOEXEC), errors.Is(err, exec.ErrDot), errors.Is(err, syscall.EISDIR):
-		return &exit.Error{Code: exit.NotExecutable, Err: fmt.Errorf("command %q cannot be executed: %w", name, err), Hint: "see: ls -l " + advice.Quote(name)}
+		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q not found", name), Hint: "is it in PATH? see: " + findProgramCommand + " " + advice.Quote(name)}
+	case errors.Is(err, exec.ErrDot):
+		path, _ := exec.LookPath(name) // it returns the path together with this error
+		return notExecutable(name, err, "name its directory too: "+advice.Quote("."+string(filepath.Separator)+filepath.Clean(path)))
+	case errors.Is(err, errExecFormat):
+		return execFormatError(name, err)
+	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EISDIR):
+		return notExecutable(name, err, "see: "+showAccessCommand+" "+advice.Quote(name))
 	}
 	return &exit.Error{Code: exit.Wrapper, Err: fmt.Errorf("start %q: %w", name, err)}
+}
+
+func notExecutable(name string, cause error, hint string) error {
+	return &exit.Error{Code: exit.NotExecutable, Err: fmt.Errorf("command %q cannot be executed: %w", name, cause), Hint: hint}
+}
+
+// execFormatError explains why the system does not recognize a file as a program. That surprises
+// the author of a script without "#!", because shells and cron run such a script with sh.
+func execFormatError(name string, err error) error {
+	path, _ := exec.LookPath(name)
+	head := readHead(path)
+	switch {
+	case bytes.IndexByte(head, 0) >= 0: // not text
+		return notExecutable(name, err, "use a program that was built for "+runtime.GOOS+"/"+runtime.GOARCH)
+	case runtime.GOOS == "windows":
+		return notExecutable(name, err, "name the script's interpreter first: -- INTERPRETER "+advice.Quote(name))
+	case bytes.HasPrefix(head, []byte("#!")):
+		return notExecutable(name, err, "check the interpreter in the first line of "+name)
+	}
+	return notExecutable(name, fmt.Errorf("it does not begin with #!, which names a script's interpreter: %w", err),
+		"add a first line such as #!/bin/sh, or write: -- sh "+advice.Quote(path))
 }
 
 // checkInterpreter returns an error if path is a script whose interpreter is missing. The kernel would
@@ -81,7 +107,7 @@ func checkInterpreter(name, path string) error {
 	program, windows := strings.CutSuffix(words[0], "\r")
 	if windows || strings.HasSuffix(program, "sh") && strings.HasSuffix(words[len(words)-1], "\r") { // a shell refuses "-e\r"
 		return &exit.Error{Code: exit.NoCommand, Err: fmt.Errorf("command %q cannot start: it has Windows line endings (CRLF), which its interpreter %s does not accept", name, program),
-			Hint: "remove them: sed -i 's/\\r$//' " + advice.Quote(name)}
+			Hint: "remove them: perl -pi -e 's/\\r$//' " + advice.Quote(name)}
 	}
 	// env also accepts relative entries in PATH, and has a default if PATH is not set.
 	_, err := exec.LookPath(program)
@@ -94,7 +120,17 @@ func checkInterpreter(name, path string) error {
 
 // readShebang returns the words after "#!" in the first line of a file, or nil.
 func readShebang(path string) []string {
-	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || runtime.GOOS == "windows" {
+	first, _, whole := bytes.Cut(readHead(path), []byte("\n"))
+	line, script := strings.CutPrefix(string(first), "#!")
+	if !script || !whole || runtime.GOOS == "windows" {
+		return nil
+	}
+	return strings.FieldsFunc(line, func(r rune) bool { return r == ' ' || r == '\t' })
+}
+
+// readHead returns the first bytes of a regular file, or nil.
+func readHead(path string) []byte {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return nil
 	}
 	file, err := os.Open(path)
@@ -104,10 +140,5 @@ func readShebang(path string) []string {
 	defer file.Close()
 	head := make([]byte, 256) // Linux reads no more
 	n, _ := file.Read(head)
-	first, _, whole := bytes.Cut(head[:n], []byte("\n"))
-	line, script := strings.CutPrefix(string(first), "#!")
-	if !script || !whole {
-		return nil
-	}
-	return strings.FieldsFunc(line, func(r rune) bool { return r == ' ' || r == '\t' })
+	return head[:n]
 }

@@ -6,7 +6,11 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"runtime"
+	"strings"
 	"testing"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 )
 
 // A script is refused only if env would not find its interpreter.
@@ -49,5 +53,21 @@ func TestRepairedCommandIsRetried(t *testing.T) {
 	}
 	if !new(StartHistory).ShouldRetry(path, cause) {
 		t.Errorf("no retry after %v", cause)
+	}
+}
+
+func TestUnrecognizedFormatIsExplained(t *testing.T) {
+	for content, want := range map[string]string{"echo saved\n": "does not begin with #!", "\x00\x01\x02\x03": "built for " + runtime.GOOS} {
+		path := filepath.Join(t.TempDir(), "backup")
+		if err := os.WriteFile(path, []byte(content), 0o700); err != nil {
+			t.Fatal(err)
+		}
+
+		r, run := newRun(t, Spec{Argv: []string{path}})
+		run()
+		got, ok := errors.AsType[*exit.Error](r.result().Cause)
+		if !ok || got.Code != exit.NotExecutable || !strings.Contains(got.Error()+got.Hint, want) {
+			t.Errorf("%q: %#v, want exit code 126 and %q", content, got, want)
+		}
 	}
 }

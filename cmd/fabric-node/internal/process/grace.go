@@ -32,7 +32,9 @@ type Grace struct {
 func (g Grace) Margin() time.Duration { return g.Loss + KillTime }
 
 // BindGrace declares the flag --grace. Its usage must describe the defaults, because the flag's own is only that of Grace.Loss.
-func BindGrace(fs *pflag.FlagSet, usage string) { fs.Duration("grace", defaultLossTimeout, usage) }
+func BindGrace(fs *pflag.FlagSet, usage string) {
+	fs.Duration("grace", defaultLossTimeout, usage+"; on Windows, only Ctrl-C can ask a command to finish, and a handover kills it at once")
+}
 
 // DefaultLoss returns the default of Grace.Loss under a lease of ttl.
 func DefaultLoss(ttl time.Duration) time.Duration { return min(defaultLossTimeout, ttl/3-KillTime) }

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// A proc is an entry of the process table. Only Linux provides any.
+// A proc is an entry of the process table. Only Linux and Windows provide any.
 type proc struct {
 	pid, parent, group int
 	name               string

@@ -413,10 +413,10 @@ func (r *runner) remind() {
 	procs := r.child.processes()
 	log := r.log.With("processes", namesOf(procs), "groups", r.child.groupsOf(procs))
 	if r.phase == leftovers {
-		log.Warn("waiting for the processes that the command has left running, see: pgrep -a -g GROUP", "limit", r.Grace.Finish)
+		log.Warn("waiting for the processes that the command has left running, see: "+listProcessesCommand, "limit", r.Grace.Finish)
 		return
 	}
-	log.Warn("waiting for the command to end, see: pgrep -a -g GROUP")
+	log.Warn("waiting for the command to end, see: " + listProcessesCommand)
 	if r.phase == killed {
 		r.child.kill()
 	}

@@ -1,10 +1,8 @@
-//go:build !unix
-
 package process
 
 import "log/slog"
 
-// This system has no process groups, and so no keeper.
+// Windows needs no keeper, because it kills the processes of a jobObject when fabric-node ends.
 
 type keeperClient struct{}
 
