@@ -162,12 +162,14 @@ func (c Config) withDefaults() (Config, error) {
 	for _, f := range []struct {
 		name  string
 		value int
-	}{{"KeyToken", c.KeyToken}, {"Workers", c.Workers}, {"Attempts", c.Attempts}, {"SaveEvery", int(c.SaveEvery)}, {"Buffer", c.Buffer}} {
+	}{{"KeyToken", c.KeyToken}, {"Workers", c.Workers}, {"Attempts", c.Attempts}, {"Buffer", c.Buffer}} {
 		if f.value < 0 {
 			return c, &ConfigError{f.name, fmt.Sprintf("%d is negative", f.value)}
 		}
 	}
 	switch {
+	case c.SaveEvery < 0:
+		return c, &ConfigError{"SaveEvery", fmt.Sprintf("%v is negative", c.SaveEvery)}
 	case c.Backoff < 0:
 		return c, &ConfigError{"Backoff", fmt.Sprintf("%v is negative", c.Backoff)}
 	case c.MaxBackoff != 0 && c.MaxBackoff < c.Backoff:

@@ -2,6 +2,8 @@ package election
 
 import (
 	"encoding/json"
+	"math"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -60,8 +62,8 @@ func TestForgedRankIsHarmless(t *testing.T) {
 	for _, message := range []string{
 		`{"op":"rank","name":"x","token":18446744073709551615,"rank":9}`,
 		`{"op":"rank","name":"x","token":18446744073709551615,"rank":9,"of":-1}`,
-		`{"op":"rank","name":"x","token":18446744073709551615,"rank":9,"of":9223372036854775807}`,
-		`{"op":"rank","name":"x","token":18446744073709551615,"rank":-9223372036854775808,"of":1}`,
+		`{"op":"rank","name":"x","token":18446744073709551615,"rank":9,"of":` + strconv.Itoa(math.MaxInt) + `}`,
+		`{"op":"rank","name":"x","token":18446744073709551615,"rank":` + strconv.Itoa(math.MinInt) + `,"of":1}`,
 	} {
 		c.router.receive("b", []byte(message))
 		if d := c.rank.Get().claimDelay(); d < 0 || d > time.Minute {

@@ -154,12 +154,15 @@ func (mr *msgRing) dropRange() {
 // A batch collects decoded messages before they are put into an inbox. The zero batch is empty.
 type batch struct {
 	n     int
-	slabs [maxBatch / slabLen]*slab // allocated on demand; zero after the last message
+	slabs [maxBatchSlabs]*slab // allocated on demand; zero after the last message
 }
 
 // maxBatch is the maximum number of messages that are delivered at once. It is small enough that they are
 // still in the CPU cache when the receiver runs.
 const maxBatch = 64
+
+// maxBatchSlabs is rounded up, because slabLen does not divide maxBatch on every architecture.
+const maxBatchSlabs = (maxBatch + slabLen - 1) / slabLen
 
 func (b *batch) full() bool { return b.n == maxBatch }
 

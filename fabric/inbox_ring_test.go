@@ -196,3 +196,14 @@ func TestRequestAllocations(t *testing.T) {
 		t.Errorf("a request makes %.2f allocations, want at most %v", allocs, most)
 	}
 }
+
+// With 32 bits, the last slab of a full batch is only partly used.
+func TestBatchHasRoomUntilFull(t *testing.T) {
+	var b batch
+	for !b.full() {
+		b.add()
+	}
+	if got := len(b.takeAll()); got != maxBatch {
+		t.Errorf("a full batch has %d messages, want %d", got, maxBatch)
+	}
+}

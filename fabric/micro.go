@@ -3,6 +3,7 @@ package fabric
 import (
 	"context"
 	"encoding/json"
+	"math"
 	"strconv"
 	"strings"
 	"sync"
@@ -117,7 +118,7 @@ func (n *Node) endpoints() []*micro.EndpointStats {
 		inbox := &micro.EndpointStats{Name: microInbox, Subject: tp.subj.External(tp.subj.Peer(string(tp.cfg.pid)))}
 		var stats Stats
 		tp.inbound.inbox.stats(&stats)
-		inbox.NumRequests = int(stats.Received)
+		inbox.NumRequests = int(min(stats.Received, math.MaxInt))
 		inbox.Data, _ = json.Marshal(n.Stats()) // Stats has only integers: this does not fail
 		all = append(all, inbox)
 	}

@@ -130,7 +130,8 @@ func TestInboxFull(t *testing.T) {
 	s := startServer(t)
 	a := startNode(t, connect(t, s), "a", nil, nil)
 	ctx := deadline(t)
-	for name, box := range map[string]Inbox{"messages": {Messages: 10}, "bytes": {Bytes: 2285}} {
+	each := (&Message{Data: make([]byte, 100)}).footprint()
+	for name, box := range map[string]Inbox{"messages": {Messages: 10}, "bytes": {Bytes: 10*each + 5}} {
 		b := startNode(t, connect(t, s), "b", nil, func(cfg *transportConfig) { cfg.inbox = box })
 		for range 25 {
 			mustSend(t, ctx, a, "b", make([]byte, 100))

@@ -77,7 +77,7 @@ func (f *Fabric) checkStall() bool {
 }
 
 // plural returns a number with the words that fit it.
-func plural(n int, one, many string) string {
+func plural[N int | uint64](n N, one, many string) string {
 	if n == 1 {
 		return "1 " + one
 	}

@@ -74,7 +74,7 @@ func (f *Fabric) checkIdleStream(s *Stream, g *Group) {
 		}
 		p := Problem{Severity: Warning, causedBy: g.lost, Fix: "start a member; if the group is retired: " + f.command("consumer delete %s", s.Group)}
 		f.addStreamProblem(CodeConsumerNoMembers, s, p, "has no members, and %s%s waiting in %s",
-			bound, plural(int(s.Behind), "message is", "messages are"), advice.Quote(s.Name))
+			bound, plural(s.Behind, "message is", "messages are"), advice.Quote(s.Name))
 	}
 	f.checkLosses(s)
 }
@@ -115,7 +115,7 @@ func (f *Fabric) checkActiveStream(s *Stream) {
 		p := Problem{Severity: Warning, Fix: "this warning ends a day after the last skip; to handle the messages after all, fix the cause and run: " +
 			f.command("consumer retry %s --all", s.Group)}
 		f.addStreamProblem(CodeConsumerSkipped, s, p, "skipped message %d of %s %s ago (%s in total)",
-			k.Sequence, name, ago(f.Time.Sub(k.Since)), plural(int(s.Skipped), "skip", "skips"))
+			k.Sequence, name, ago(f.Time.Sub(k.Since)), plural(s.Skipped, "skip", "skips"))
 	}
 }
 
@@ -131,20 +131,20 @@ func (f *Fabric) checkLosses(s *Stream) {
 	if s.WrongPartition > 0 {
 		p := Problem{Severity: Warning, Fix: "check the results for their keys, and dismiss this warning: " + dismiss}
 		f.addStreamProblem(CodeConsumerInvalidPartition, s, p, "may handle %s of %s out of order, because the stream's transform now gives their keys another partition number",
-			plural(int(s.WrongPartition), "message", "messages"), advice.Quote(s.Name))
+			plural(s.WrongPartition, "message", "messages"), advice.Quote(s.Name))
 	}
 	if unhandled := s.InvalidPartition - s.WrongPartition; unhandled > 0 {
 		p := Problem{Severity: Warning, Fix: "fix the stream's transform or the publisher, publish the messages again, and dismiss this warning: " + dismiss}
 		f.addStreamProblem(CodeConsumerInvalidPartition, s, p, "cannot handle %s of %s without a valid partition number; the latest is message %d",
-			plural(int(unhandled), "message", "messages"), advice.Quote(s.Name), s.LastInvalidPartition)
+			plural(unhandled, "message", "messages"), advice.Quote(s.Name), s.LastInvalidPartition)
 	}
 }
 
 // reportLoss reports messages that the stream deleted before the group had read them.
 func (f *Fabric) reportLoss(s *Stream, fix string) {
-	lost := "lost " + plural(int(s.Lost), "message", "messages")
+	lost := "lost " + plural(s.Lost, "message", "messages")
 	if s.Lost == 0 {
-		lost = "may have lost up to " + plural(int(s.PossiblyLost), "message", "messages")
+		lost = "may have lost up to " + plural(s.PossiblyLost, "message", "messages")
 	}
 	f.addStreamProblem(CodeConsumerMessagesLost, s, Problem{Severity: Warning, Fix: fix}, "%s that %s deleted unread", lost, advice.Quote(s.Name))
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"math"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/window"
@@ -104,7 +105,7 @@ func (l *Link) beginPartial(a *Arrival) error {
 	l.dropPartial() // the sender has abandoned any previous message
 	p := &partialMsg{item: a.Item, started: l.lastActive, total: int64(min(a.Item.Total, 1<<62))}
 	p.item.Data = nil
-	if p.total > l.links.memory.limit {
+	if p.total > min(l.links.memory.limit, math.MaxInt) {
 		p.discard, a.Result = true, TooLarge
 	} else if !l.links.memory.reserve(p.total, l) {
 		return errNoMemory

@@ -2,6 +2,7 @@ package mail
 
 import (
 	"errors"
+	"math"
 	"testing"
 	"time"
 
@@ -29,7 +30,7 @@ func TestAttempts(t *testing.T) {
 	if a.exhausted(10) || !a.exhausted(11) {
 		t.Error("10 attempts are not 10")
 	}
-	if f, pause := (retryPolicy{maxAttempts: 1 << 40, backoff: time.Hour}).decide(1<<30, failed); f != outcomeRetry || pause != maxBackoff {
+	if f, pause := (retryPolicy{maxAttempts: math.MaxInt, backoff: time.Hour}).decide(1<<30, failed); f != outcomeRetry || pause != maxBackoff {
 		t.Errorf("late attempt: %d, %v", f, pause)
 	}
 }

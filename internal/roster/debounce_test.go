@@ -28,7 +28,7 @@ type writtenView struct {
 // simulateViews returns the views that a coordinator with these times writes for these arrivals. It learns of each
 // change at once, and writing a view takes no time.
 func simulateViews(quiet, ceiling time.Duration, list []arrival) (all []writtenView) {
-	slices.SortStableFunc(list, func(a, b arrival) int { return int(a.at - b.at) })
+	slices.SortStableFunc(list, func(a, b arrival) int { return cmp.Compare(a.at, b.at) })
 	start := time.Now()
 	base, here, near := &View{}, map[string]*Member{}, map[string]time.Duration{}
 	for len(list) > 0 {

@@ -140,9 +140,9 @@ func resetAsMember(ctx context.Context, a *cli.App, cfg consume.Config) (consume
 func describeReset(r consume.Reset, modal string) string {
 	count := func(n uint64) string {
 		if r.More {
-			return "at least " + screen.Plural(int(n), "message")
+			return "at least " + screen.Plural(n, "message")
 		}
-		return screen.Plural(int(n), "message")
+		return screen.Plural(n, "message")
 	}
 	text := fmt.Sprintf("consumer group %s to message %d of %s: %s %s be handled again, and %s passed over",
 		r.Group, r.Sequence, r.Stream, count(r.Repeated), modal, count(r.PassedOver))

@@ -123,7 +123,7 @@ func skippedText(seqs []uint64) string {
 }
 
 func backlogText(lag consume.Lag) string {
-	text := screen.Plural(int(lag.Behind), "message")
+	text := screen.Plural(lag.Behind, "message")
 	if lag.More {
 		return "more than " + text
 	}

@@ -42,7 +42,7 @@ type command struct {
 	Data         *string    `json:"data"`
 	DataBase64   *string    `json:"data_base64"`
 	Mode         string     `json:"mode"`
-	TimeoutMS    int        `json:"timeout_ms"`
+	TimeoutMS    int64      `json:"timeout_ms"`
 	Error        string     `json:"error"`
 	Permanent    bool       `json:"permanent"`
 	Key          string     `json:"key"`

@@ -23,7 +23,7 @@ func Age(d time.Duration) string {
 }
 
 // Plural returns a count with its noun: "1 member", "2 members".
-func Plural(n int, noun string) string {
+func Plural[N int | uint64](n N, noun string) string {
 	if n == 1 {
 		return "1 " + noun
 	}
