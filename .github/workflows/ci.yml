@@ -21,6 +21,15 @@ jobs:
         with:
           go-version: "1.26"
       - run: go test -timeout 15m ./...
+  test-386:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26"
+      - run: .ci/platforms 386
   checks:
     runs-on: ubuntu-latest
     timeout-minutes: 50

@@ -17,6 +17,7 @@ jobs:
         with:
           go-version: "1.26"
       - run: sudo apt-get update && sudo apt-get install -y etcd-server prometheus strace groff debootstrap systemd-container # prometheus has promtool
+      - run: sudo apt-get install -y --no-install-recommends wine wine64 gcc-mingw-w64-x86-64-win32 qemu-user # for .ci/platforms
       - uses: mamba-org/setup-micromamba@v2
       - name: install the programs without which tests are skipped
         run: |
