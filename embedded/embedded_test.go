@@ -67,7 +67,7 @@ func startError(t *testing.T, what string, cfg embedded.Config, want error) (tex
 }
 
 func TestZeroConfig(t *testing.T) {
-	t.Setenv("TMPDIR", t.TempDir()) // where the private store goes
+	natstest.SetTempDir(t, t.TempDir()) // where the private store goes
 	srv := start(t, embedded.Config{})
 	if got, want := srv.ClientURL(), "nats://fabric:"; !strings.HasPrefix(got, want) || !strings.HasSuffix(got, "@"+srv.Addr()) {
 		t.Errorf("ClientURL() = %q, want %s, a password and %s", got, want, srv.Addr())
@@ -160,6 +160,9 @@ func TestBadInput(t *testing.T) {
 		{"open monitoring", embedded.Config{Options: func(o *server.Options) { o.HTTPHost, o.HTTPPort = "0.0.0.0", -1 }}, embedded.ErrUnprotected},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
+			if tt.name == "cluster port in use" {
+				natstest.NeedsCluster(t)
+			}
 			began := time.Now()
 			startError(t, "Start", tt.cfg, tt.want)
 			if took := time.Since(began); took > 20*time.Second {
@@ -172,7 +175,7 @@ func TestBadInput(t *testing.T) {
 // TestFailedStartLeavesNothing: after a failed start, the directory is free, and a temporary one is
 // removed.
 func TestFailedStartLeavesNothing(t *testing.T) {
-	t.Setenv("TMPDIR", t.TempDir())
+	natstest.SetTempDir(t, t.TempDir())
 	taken := natstest.Must(net.Listen("tcp", "127.0.0.1:0"))(t)
 	defer taken.Close()
 	startError(t, "a port in use", embedded.Config{Addr: taken.Addr().String()}, embedded.ErrAddrInUse)
@@ -319,6 +322,7 @@ func shutdown(t *testing.T, srv *embedded.Server) {
 
 func TestMain(m *testing.M) {
 	natstest.RaiseParallelism()
+	natstest.UnsetUserVariables()
 	os.Exit(m.Run())
 }
 

@@ -11,7 +11,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -224,6 +226,13 @@ var programDir string
 
 func TestMain(m *testing.M) {
 	natstest.RaiseParallelism()
+
+	// A test that runs this binary as a child sets such a variable, and chooses the others.
+	isChild := slices.ContainsFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "NATSFABRIC_") })
+	if !isChild {
+		natstest.UnsetUserVariables()
+	}
+
 	m.Run()
 	if programDir != "" {
 		os.RemoveAll(programDir) // the system clears what is left
@@ -244,6 +253,7 @@ var buildProgram = sync.OnceValue(func() error {
 // fabricNode returns the path of the program, which is built once for all tests.
 func fabricNode(t *testing.T) string {
 	t.Helper()
+	natstest.GoCommand(t)
 	natstest.Check(t, buildProgram())
 	return must(exec.LookPath(filepath.Join(programDir, "fabric-node"))) // Windows adds .exe
 }

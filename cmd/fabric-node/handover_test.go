@@ -18,7 +18,7 @@ import (
 
 // timestampScript returns a shell command that fills stderr, and notes the time in a file again and again.
 func timestampScript(file string) string {
-	return `yes >&2 & while :; do date +%s%N >>"` + file + `"; sleep 0.005; done`
+	return `yes >&2 & while :; do perl -MTime::HiRes=time -e 'printf "%.0f\n", time * 1e9' >>"` + file + `"; sleep 0.005; done`
 }
 
 // readTimestamps returns the first and the last time in the file, as soon as there is one.

@@ -22,6 +22,11 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
+func TestMain(m *testing.M) {
+	natstest.UnsetUserVariables()
+	m.Run()
+}
+
 // isolateEnvironment gives the test an environment without servers and credentials, and returns its home.
 func isolateEnvironment(t *testing.T) (home string) {
 	t.Helper()
@@ -30,11 +35,7 @@ func isolateEnvironment(t *testing.T) (home string) {
 			t.Setenv(name, "")
 		}
 	}
-	home = t.TempDir()
-	t.Setenv("HOME", home)
-	t.Setenv("XDG_CONFIG_HOME", "")
-	t.Setenv("XDG_CACHE_HOME", filepath.Join(home, ".cache"))
-	return home
+	return natstest.SetHome(t)
 }
 
 func write(t *testing.T, path, text string) string {
@@ -42,6 +43,12 @@ func write(t *testing.T, path, text string) string {
 	natstest.Check(t, os.MkdirAll(filepath.Dir(path), 0o700))
 	natstest.Check(t, os.WriteFile(path, []byte(text), 0o600))
 	return path
+}
+
+// statError returns how this system says that a file is missing.
+func statError(path string) string {
+	_, err := os.Stat(path)
+	return err.Error()
 }
 
 // As whom, and how, a configuration connects.
@@ -102,7 +109,7 @@ func TestContexts(t *testing.T) {
 		`{` + url + `,"token":"env://MY_TOKEN"}`:                                                                 {token: "tok"},
 		`{` + url + `,"creds":"~/me.creds"}`:                                                                     {jwt: token},
 		`{` + url + `,"creds":"$DIR/me.creds"}`:                                                                  {jwt: token},
-		`{` + url + `,"creds":"file://` + home + `/me.creds"}`:                                                   {jwt: token},
+		`{` + url + `,"creds":"file://` + filepath.ToSlash(home) + `/me.creds"}`:                                 {jwt: token},
 		`{` + url + `,"creds":"../../../me.creds"}`:                                                              {jwt: token}, // beside the context
 		`{` + url + `,"creds":"env://MY_CREDS"}`:                                                                 {jwt: token},
 		`{` + url + `,"creds":"data:;base64,` + base64.StdEncoding.EncodeToString([]byte(creds)) + `"}`:          {jwt: token},
@@ -129,11 +136,12 @@ func TestContexts(t *testing.T) {
 // Find refuses fields that it does not follow, and names them. It does not dial another server instead.
 func TestContextsThatAreRefused(t *testing.T) {
 	home := isolateEnvironment(t)
+	missing := filepath.ToSlash(filepath.Join(home, "missing"))
 	for text, want := range map[string]string{
 		`{"url":"nats://a:1","windows_cert_store":"user"}`:          "windows_cert_store is not supported",
 		`{"url":"nats://a:1","vault":"secret"}`:                     "vault is not supported",
 		`{"url":"nats://a:1","password":["secret"]}`:                "password has a value of the wrong type",
-		`{"url":"nats://a:1","creds":"/no/such/file"}`:              "creds: stat /no/such/file",
+		`{"url":"nats://a:1","creds":"` + missing + `"}`:            "creds: " + statError(missing),
 		`{"url":"nats://a:1","creds":"env://NO_SUCH_VARIABLE"}`:     "creds: the variable NO_SUCH_VARIABLE is not set",
 		`{"url":"nats://a:1","creds":"data:;base64,c2VjcmV0"}`:      "creds: it holds no credentials",
 		`{"url":"nats://a:1","ca":"env://CA"}`:                      "ca: env: is not supported here",
@@ -214,12 +222,12 @@ func TestPrecedence(t *testing.T) {
 		{"a user alone", Find, "nats://c", "NATS_USER=t", connectionSettings{url: "nats://c", token: "t"}},
 		{"another user than the context's", Context("prod"), "", "NATS_USER=v NATS_PASSWORD=q", connectionSettings{url: "nats://prod:1", domain: "hub", user: "v", password: "q"}},
 		{"a credentials file", Creds(file), "nats://c", "NATS_USER=v NATS_PASSWORD=q", connectionSettings{url: "nats://c", jwt: token}},
-		{"a credentials file in the environment", Find, "nats://c", "NATS_CREDS=" + file, connectionSettings{url: "nats://c", jwt: token}},
+		{"a credentials file in the environment", Find, "nats://c", "NATS_CREDS=FILE", connectionSettings{url: "nats://c", jwt: token}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			for v := range strings.FieldsSeq(tt.env) {
 				name, value, _ := strings.Cut(v, "=")
-				t.Setenv(name, value)
+				t.Setenv(name, strings.ReplaceAll(value, "FILE", file))
 			}
 			cfg := natstest.Must(tt.find(fabric.Config{URL: tt.url}))(t)
 			if got := settingsOf(t, cfg); got != tt.want {
@@ -253,7 +261,7 @@ func TestOptionsAreShared(t *testing.T) {
 // An agent replaces a JWT before it expires. The process reconnects with the new one.
 func TestRotation(t *testing.T) {
 	home := isolateEnvironment(t)
-	file := func(name string) string { return filepath.Join(home, name) }
+	file := func(name string) string { return filepath.ToSlash(filepath.Join(home, name)) }
 	renew := func() (token string) {
 		_, token, seed := credsFile(t)
 		write(t, file("user.jwt"), token+"\n")
@@ -319,7 +327,7 @@ func TestPasswordOfAProgram(t *testing.T) {
 	}
 	home := isolateEnvironment(t)
 	calls := write(t, filepath.Join(home, "calls"), "")
-	script := write(t, filepath.Join(home, "bin", "op"), "#!/bin/sh\n[ ! -e "+calls+" ] || echo >>"+calls+"\ncat "+home+"/password\n")
+	script := write(t, filepath.Join(home, "bin", "op"), "#!/bin/sh\ncd\n[ ! -e calls ] || echo >>calls\ncat password\n")
 	natstest.Check(t, os.Chmod(script, 0o700))
 	t.Setenv("PATH", filepath.Dir(script)+string(os.PathListSeparator)+os.Getenv("PATH"))
 	write(t, filepath.Join(home, "password"), "first\n")
@@ -343,7 +351,7 @@ func TestEnvironmentThatIsRefused(t *testing.T) {
 		"NATS_JWT=secret":                        "must be set together",
 		"NATS_SEED=secret":                       "must be set together",
 		"NATS_CERT=" + os.DevNull:                "must be set together",
-		"NATS_CREDS=/no/such/file":               "NATS_CREDS: stat /no/such/file",
+		"NATS_CREDS=/no/such/file":               "NATS_CREDS: " + statError("/no/such/file"),
 		"NATS_CA=/no/such/file":                  "NATS_CA",
 		"NATS_NKEY=" + os.DevNull:                "NATS_NKEY",
 		"NATS_SOCKS_PROXY=socks5://u:secret@h:x": "SOCKS proxy",

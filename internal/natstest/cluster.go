@@ -80,6 +80,7 @@ func StartProcesses(t testing.TB, n int) *Cluster {
 
 func newCluster(t testing.TB, n int, setup Setup, newHost func(*node) host) *Cluster {
 	t.Helper()
+	NeedsCluster(t)
 	c := &Cluster{t: t, setup: setup}
 	t.TempDir() // registered first, so the directory is removed after close has read the logs
 	t.Cleanup(c.close)

@@ -35,6 +35,9 @@ func keyPair(t *testing.T, create func() (nkeys.KeyPair, error)) (nkeys.KeyPair,
 // these JetStream tiers. It returns a server's address and the credentials of a user.
 func Hosted(t *testing.T, n int, tiers jwt.JetStreamTieredLimits) (at string, user nats.Option) {
 	t.Helper()
+	if n > 1 {
+		NeedsCluster(t)
+	}
 	operator, operatorPub := keyPair(t, nkeys.CreateOperator)
 	account, accountPub := keyPair(t, nkeys.CreateAccount)
 	_, systemPub := keyPair(t, nkeys.CreateAccount)

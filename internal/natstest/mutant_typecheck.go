@@ -33,7 +33,7 @@ func newTypeChecker(t *testing.T, root string, mutants []Mutant) *typeChecker {
 	for _, m := range mutants {
 		args = append(args, "./"+path.Dir(m.File))
 	}
-	cmd := exec.CommandContext(t.Context(), "go", args...)
+	cmd := exec.CommandContext(t.Context(), GoCommand(t), args...)
 	cmd.Dir, cmd.Stderr = root, t.Output()
 	c := &typeChecker{root: Must(filepath.Abs(root))(t), fset: token.NewFileSet(), sources: map[string][]string{}, parsed: map[string]*ast.File{}}
 	exports := map[string]string{}

@@ -14,3 +14,10 @@ func Program(t testing.TB, name, howToGet string) string {
 	}
 	return path
 }
+
+// GoCommand returns the path of the go command. go test puts it on the PATH, but a test that was
+// cross-compiled, as for Wine, has none and is skipped.
+func GoCommand(t testing.TB) string {
+	t.Helper()
+	return Program(t, "go", "install Go on the system that runs the test")
+}

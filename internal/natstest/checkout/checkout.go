@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -75,7 +76,7 @@ func IsUnderAny(names, pkg string) bool {
 // WriteModule turns dir into a module that can import this one.
 func WriteModule(t *testing.T, dir string) {
 	t.Helper()
-	work := "go 1.26.0\n\nuse (\n\t.\n\t" + Root(t) + "\n)\n"
+	work := "go 1.26.0\n\nuse (\n\t.\n\t" + strconv.Quote(Root(t)) + "\n)\n"
 	natstest.Check(t, os.WriteFile(filepath.Join(dir, "go.mod"), []byte("module blocks\n\ngo 1.26.0\n"), 0o600))
 	natstest.Check(t, os.WriteFile(filepath.Join(dir, "go.work"), []byte(work), 0o600))
 }
