@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -238,7 +239,7 @@ func (r *reader) deniedMessage() error {
 
 func vitalsOf(v wire.Vitals) *Vitals {
 	return &Vitals{
-		Waiting: int(v.Waiting), Limit: int(v.Limit), Bytes: int64(v.Bytes), LimitBytes: int64(v.LimitBytes),
+		Waiting: int(v.Waiting), Limit: int(min(v.Limit, math.MaxInt)), Bytes: int64(v.Bytes), LimitBytes: int64(v.LimitBytes),
 		Sent: v.Sent, Received: v.Received, Rejected: v.Rejected, Dropped: v.Dropped, Expired: v.Expired, Undeliverable: v.Undeliverable,
 		Links: int(v.Links), Lease: int64(v.Lease), Left: int64(v.Left), trouble: kv.Trouble(v.Trouble), unread: v.Unread,
 	}
