@@ -77,12 +77,19 @@ func (f *Fabric) checkFailedTerms(e Election) {
 		return
 	}
 	p := Problem{Severity: Warning, Election: e.Name, Fix: "read the log of " + string(x.PID) + ", and fix the cause"}
+	lostLease := x.Text == lease.LostTermText
+	if lostLease {
+		p.Fix = "check the host of " + string(x.PID) + " and its connection to NATS, and look for a crash in its log"
+	}
 	if e.vacant {
 		p.Fix += f.retireElectionAdvice(e.Name)
 	}
 
 	details := f.command("history %s", e.Name)
 	switch {
+	case x.Count >= lease.FailureThreshold && lostLease:
+		f.addProblem(CodeLeaderFailing, p, details, "%s has lost %d leaders in a row; the last, %s, reported no error: "+
+			"its host or process crashed, or it could not reach NATS", e.Name, x.Count, x.PID)
 	case x.Count >= lease.FailureThreshold:
 		f.addProblem(CodeLeaderFailing, p, details, "the leaders of %s have failed %d times in a row, last %s: %s", e.Name, x.Count, x.PID, x.Text)
 	case e.failedLast && !e.Service:

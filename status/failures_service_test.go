@@ -98,3 +98,25 @@ func TestSingleFailureOfAOneOffLeaderExpires(t *testing.T) {
 		c.checkOnlyProblem("long after a second failure", status.CodeLeaderFailing, "the last leader of billing, c, has failed: exit code 7")
 	})
 }
+
+func TestLostHostsAreNotReportedAsFailingWork(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		c := newTestFabric(t, s, "a")
+		for range lease.FailureThreshold {
+			natstest.Must(serviceOf(t, c.join("b")).Campaign(t.Context()))(t)
+			time.Sleep(15 * time.Second)
+			c.kill("b")
+			time.Sleep(2 * fabric.DefaultLease)
+		}
+		natstest.Must(serviceOf(t, c.join("b")).Campaign(t.Context()))(t)
+		time.Sleep(time.Second)
+
+		const want = "billing has lost 3 leaders in a row; the last, b, reported no error: its host or process crashed"
+		problems := c.read(c.connectionOnlyConfig()).Problems
+		if !slices.ContainsFunc(problems, func(p status.Problem) bool {
+			return p.Code == status.CodeLeaderFailing && strings.Contains(p.Text, want) && strings.Contains(p.Fix, "the host of b")
+		}) {
+			t.Errorf("the problems are %+v, want %q", problems, want)
+		}
+	})
+}

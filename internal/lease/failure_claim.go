@@ -7,6 +7,10 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
+// LostTermText is the text of the failure of a term that ended with its lease, without an error of
+// its work. It is stored, and package status recognizes it, so it must not change.
+const LostTermText = "its process crashed or lost its lease"
+
 // Fail marks the grant as failed. Its release then stores err, and counts the failures in a row.
 func (g *Grant) Fail(err error) { g.failure.Store(g.currentRecord().nextFailure(failureText(err))) }
 
@@ -80,7 +84,7 @@ func (r *ClaimRecord) inheritFailure(last ClaimRecord) {
 	case !last.Held():
 		r.Failure, r.EarlierFailure = last.Failure, last.EarlierFailure
 	case last.Service && !last.Stable:
-		r.EarlierFailure = last.nextFailure("its process crashed or lost its lease")
+		r.EarlierFailure = last.nextFailure(LostTermText)
 	}
 }
 
