@@ -24,14 +24,6 @@ import (
 	"github.com/natsfabric/natsfabric/internal/work"
 )
 
-// The backoff before a worker that has exited is restarted. It starts over after a worker has run for
-// longer than stableUptime.
-const (
-	minRestartDelay = 100 * time.Millisecond
-	maxRestartDelay = 10 * time.Second
-	stableUptime    = 10 * time.Second
-)
-
 // The reasons for which a worker is asked to finish.
 var (
 	errShareChanged = errors.New("its index or the total has changed")
@@ -193,7 +185,8 @@ func (p *pool) startWorker(index int, s balance.Share) {
 func (p *pool) superviseWorker(ctx context.Context, w *worker) (code int, finished bool) {
 	failures := p.trackFailures()
 	defer failures.Reset()
-	for restarts := 0; ; restarts++ {
+	var backoff pause.RestartBackoff
+	for {
 		began := time.Now()
 		result, ok := p.runOnce(ctx, w, failures)
 		started, policy := result.Outcome != process.NotStarted, p.flags.restartPolicy
@@ -202,15 +195,13 @@ func (p *pool) superviseWorker(ctx context.Context, w *worker) (code int, finish
 			return 0, false
 		case started && (policy == policyNever || policy == policyOnFailure && result.Code == exit.OK):
 			return result.Code, true
-		case time.Since(began) > stableUptime:
-			restarts = 0
 		}
 		if err := result.Failure(p.signalCtx); err != nil {
 			failures.Failed(err)
 		} else {
 			failures.Reset()
 		}
-		wait := pause.Exponential(minRestartDelay, maxRestartDelay, restarts)
+		wait := backoff.Next(time.Since(began))
 		if started {
 			p.app.Log.Warn("a worker exited and will be restarted", "worker", w.local, "code", result.Code, "after", wait)
 		} else {
