@@ -146,6 +146,7 @@ func (t *memberTracker) currentMembers(ctx context.Context, fabric, view *roster
 	p := viewPlanner{
 		acked: map[membershipID]uint64{}, ended: map[membershipID]bool{}, moveBudget: t.m.cfg.moveBudget, failed: failureLookup(fabric),
 		rejoined: map[membershipID]bool{}, maxProbation: t.m.cfg.Probation,
+		released: map[membershipID]memberrecord.PartialRelease{}, workFailed: map[membershipID]bool{},
 	}
 	if t.m.cfg.FixedPartitions {
 		p.fixedPartitions = t.m.cfg.Partitions
@@ -155,6 +156,12 @@ func (t *memberTracker) currentMembers(ctx context.Context, fabric, view *roster
 	present := map[string]membershipID{}
 	for _, w := range t.records {
 		p.acked[membershipIn(w)] = w.Acked
+		if w.PartialRelease != (memberrecord.PartialRelease{}) {
+			p.released[membershipIn(w)] = w.PartialRelease
+		}
+		if old := index.members[w.PID]; w.Failed && old != nil && (w.Gone || membershipOf(old) != membershipIn(w)) {
+			p.workFailed[membershipOf(old)] = true
+		}
 		if inFabric[w.PID] == w.Inc && !w.Gone {
 			o, _ := fabric.Find(w.PID)
 			m := &roster.Member{PID: w.PID, Inc: w.Inc, OwnOnly: o.OwnOnly, Request: w.Request}
@@ -178,7 +185,7 @@ func (t *memberTracker) currentMembers(ctx context.Context, fabric, view *roster
 			}
 		}
 		if isPresent {
-			if id.inc != o.Inc && t.records[memberrecord.Key(t.m.cfg.Group, o.PID)].RejoinMS > 0 {
+			if id != membershipOf(o) && t.records[memberrecord.Key(t.m.cfg.Group, o.PID)].RejoinMS > 0 {
 				p.rejoined[membershipOf(o)] = true
 			}
 			continue

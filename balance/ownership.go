@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"github.com/natsfabric/natsfabric/internal/memberrecord"
 	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
@@ -19,6 +20,7 @@ type ownership struct {
 	id        membershipID
 	epoch     uint64        // of the newest view
 	allowed   placement.Set // what that view grants
+	revoking  placement.Set // what it waits for the member to release
 	revokedAt uint64        // the epoch of the view's pending revocation, or 0
 	held      placement.Set // what the member uses; always a subset of allowed
 	acked     uint64        // the newest epoch that the member has acknowledged
@@ -39,6 +41,7 @@ func (o *ownership) applyView(v *roster.View) (lost placement.Set) {
 		granted = granted.Intersect(o.allowed)
 	}
 	o.epoch, o.allowed, o.revokedAt = v.Epoch, granted, self.RevokedAt
+	o.revoking = placement.Set(self.Revoking)
 	lost = o.held.Without(o.allowed)
 	o.held = o.held.Intersect(o.allowed)
 	return lost
@@ -51,6 +54,11 @@ func (o *ownership) epochToAck() uint64 {
 		return o.epoch
 	}
 	return 0
+}
+
+// releaseExcept returns the release of all revoked indices but those whose work is still running.
+func (o *ownership) releaseExcept(running placement.Set) memberrecord.PartialRelease {
+	return memberrecord.PartialRelease{Released: string(o.revoking.Without(running)), ReleasedAt: o.revokedAt}
 }
 
 // ackUnconfirmed reports whether the newest view still lists a revocation that the member has acknowledged.

@@ -2,6 +2,7 @@ package balance
 
 import (
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -236,7 +237,7 @@ func TestPlanOrder(t *testing.T) {
 // A number of partitions that no group can have is ignored, whether a member asks for it or a view has it.
 func TestPlanUnits(t *testing.T) {
 	for _, k := range []placement.Kind{{Partitioned: true}, {Partitioned: true, Mode: placement.StrictIndex}, {Partitioned: true, PerZone: true}} {
-		for _, wrong := range []int{MaxPartitions + 1, 1 << 40, 0, -8} {
+		for _, wrong := range []int{MaxPartitions + 1, math.MaxInt, 0, -8} {
 			line := func(pid string, inc uint64, parts int) *roster.Member {
 				return &roster.Member{PID: pid, Inc: inc, Request: roster.Request{Workers: 1, Kind: k.String(), Parts: parts}}
 			}

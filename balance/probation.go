@@ -13,7 +13,8 @@ import (
 //	0 to 2 strikes: the member gets indices at once
 //	3 or more:      it must first stay up for 1, 2, 4 ... s, at most Config.Probation
 //
-// Strikes are cleared when the member leaves, or strikeTTL after its probation has ended.
+// Strikes are cleared when the member leaves without a failure, or strikeTTL after its probation
+// has ended.
 //
 // The view stores the strikes, but only the coordinator knows how long each member has been up. So a new
 // coordinator restarts all probations and the time until strikes are cleared.
@@ -70,7 +71,8 @@ func (p viewPlanner) strikes(before viewIndex, m *roster.Member) int {
 }
 
 // departureOf describes how the member old departed. A failure adds no strike if the next incarnation took
-// over its reserved indices, because it moved nothing.
+// over its reserved indices, because it moved nothing. A member that has left because its work
+// failed gets a strike too, but its departure is an orderly one.
 func (p viewPlanner) departureOf(old *roster.Member) roster.Departure {
 	d := roster.Departure{PID: old.PID, Inc: old.Inc}
 	if p.failed == nil {
@@ -78,7 +80,7 @@ func (p viewPlanner) departureOf(old *roster.Member) roster.Departure {
 	}
 	d.Failed, d.By = p.failed(old)
 	switch {
-	case !d.Failed || p.maxProbation <= 0:
+	case !d.Failed && !p.workFailed[membershipOf(old)], p.maxProbation <= 0:
 	case p.rejoined[membershipOf(old)]:
 		d.Strikes = old.Strikes
 	default:

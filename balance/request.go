@@ -13,8 +13,10 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/outage"
+	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/work"
 )
 
 // Request sends data to the owner of key's partition, which may be this member, and returns the reply. The
@@ -169,9 +171,39 @@ func (m *member) routeRequests() {
 		if g.ctx.Err() != nil { // it has waited for its key, and the next owner can still handle it
 			return nil, &fabric.RemoteError{Code: wire.CodeNotOwner, Message: "this member is leaving the group"}
 		}
+		if m.cfg.tasks != nil {
+			var done func()
+			ctx, done = g.requestContextInRun(ctx)
+			defer done()
+		}
 		return onRequest(ctx, request)
 	}, nil)
 	m.wg.Go(func() { g.route.Handle(m.cfg.RequestWorkers, handler) })
+}
+
+// requestContextInRun returns the context for a call of OnRequest under Run, whose caller has no
+// Group to drain. It has the values of ctx, which ends with the group, but lasts RevokeTimeout
+// longer. It ends at once if the calls of Run must stop. Call done when OnRequest has returned.
+func (g *Group) requestContextInRun(ctx context.Context) (_ context.Context, done func()) {
+	scope := work.New(context.WithoutCancel(ctx))
+	stopWith := func(held context.Context) func() bool {
+		return context.AfterFunc(held, func() { scope.Stop(context.Cause(held)) })
+	}
+	unfollowLease := stopWith(g.state.Load().heldCtx)
+	unfollowRun := stopWith(work.Held(g.cfg.tasks.scope.Context()))
+	unfollowRequest := context.AfterFunc(ctx, func() {
+		if g.ctx.Err() != nil {
+			pause.For(scope.Context(), g.cfg.RevokeTimeout)
+		}
+		scope.Finish(context.Cause(ctx))
+	})
+
+	return scope.Context(), func() {
+		unfollowLease()
+		unfollowRun()
+		unfollowRequest()
+		scope.Stop(nil)
+	}
 }
 
 // KeyOf returns the key that [Group.Request] sent m to, or "" for any other message.

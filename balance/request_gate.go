@@ -2,6 +2,7 @@ package balance
 
 import (
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -58,6 +59,17 @@ func (r *requestGate) end(key string) {
 		delete(r.slow, key)
 		r.finished.Set()
 	}
+}
+
+// runningPartitions returns the partitions that have a running handler.
+func (r *requestGate) runningPartitions(parts *Partitions) placement.Set {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var list []int
+	for key := range r.running {
+		list = append(list, parts.Of(key))
+	}
+	return placement.SetOf(slices.Values(list))
 }
 
 // revoke closes the gate for all partitions but keep, and returns when their handlers have returned. It finds those

@@ -3,6 +3,7 @@ package status_test
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
+	"github.com/natsfabric/natsfabric/status/probe"
 )
 
 // runPoller runs the group poll until ctx ends or, if fail is set, until the work has failed.
@@ -71,5 +73,43 @@ func TestFailingRunEndsItsProcess(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		c.checkOnlyProblem("after three failures", status.CodeWorkFailing, "the program of b keeps failing: index 0 of 1: exit code 7")
+	})
+}
+
+func TestFailingPartitionIsReported(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		c := newTestFabric(t, s, "a", "b")
+		var failure atomic.Pointer[error] // of partition 1 at b; nil while that runs well
+		run := func(node *fabric.Node) {
+			cfg := balance.Config{Group: "poll", Partitions: 2, Restart: true}
+			balance.Run(t.Context(), node, cfg, func(ctx context.Context, task *balance.Task) error {
+				for ; ctx.Err() == nil; time.Sleep(time.Second) {
+					if err := failure.Load(); err != nil && task.Index() == 1 && node.PID() == "b" {
+						return *err
+					}
+				}
+				return nil
+			})
+		}
+		failWith := func(text string) {
+			t.Helper()
+			failure.Store(new(errors.New(text)))
+			time.Sleep(30 * time.Second)
+			c.checkOnlyProblem("after "+text, status.CodeWorkFailing, "the work of b in group poll keeps failing: partition 1 of 2: "+text)
+		}
+
+		go run(c.members["b"])
+		failWith("a timeout")
+		failWith("a revoked key")
+		checkProbe(t, probe.Handler(t.Context(), c.members["b"]), "/readyz", 200, "ok")
+
+		failure.Store(nil)
+		time.Sleep(lease.StableAfter + 20*time.Second)
+		c.checkOnlyProblem("after the call has run for a while", "", "")
+
+		failWith("another timeout")
+		go run(c.members["a"])
+		time.Sleep(5 * time.Second)
+		c.checkOnlyProblem("after the partition has moved", "", "")
 	})
 }

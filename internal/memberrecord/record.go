@@ -28,6 +28,23 @@ type Record struct {
 	Gone     bool   `json:"gone,omitempty"`
 	// Since is when the member's node joined the fabric. It is the same in all incarnations of one node.
 	Since time.Time `json:"since,omitzero"`
+	// Failed says that a membership has ended because its work failed, which counts towards
+	// probation. If Gone is set, that is this membership. Otherwise it is the PID's previous one,
+	// whose last record may have been replaced before a coordinator read it.
+	Failed bool `json:"failed,omitempty"`
+	PartialRelease
+}
+
+// A PartialRelease frees some of a member's indices or partitions while its work on others is still
+// finishing. The sets have the syntax of a view's slots. A coordinator that ignores these fields
+// only waits longer, for Acked or Gone.
+type PartialRelease struct {
+	// Released is what the member has released of the revocations up to the epoch ReleasedAt.
+	Released   string `json:"released,omitempty"`
+	ReleasedAt uint64 `json:"released_at,omitempty"`
+	// Finishing, if it is not empty, says that the member is leaving, and works only on these
+	// partitions. It needs no epoch, because this membership never starts work again.
+	Finishing string `json:"finishing,omitempty"`
 }
 
 // A Request is what a member asks of its group. The group's view repeats it, with the same JSON fields.

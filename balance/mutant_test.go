@@ -1,0 +1,28 @@
+package balance
+
+import (
+	"flag"
+	"testing"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+var mutate = flag.Bool("mutate", false, "run the broken variants of TestMutants")
+
+// Each variant removes one guard, and names the test that must notice it:
+//
+//	go test ./balance -run Mutants -mutate -v -timeout 30m
+func TestMutants(t *testing.T) {
+	mutant := func(name, file, old, changed, test string) natstest.Mutant {
+		return natstest.Mutant{Name: name, File: "balance/" + file, Old: old, New: changed, Suites: []natstest.Suite{{Pkg: "./balance", Run: test}}}
+	}
+	natstest.Mutants(t, "..", *mutate, []natstest.Mutant{
+		mutant("an outdated release counts", "plan_release.go", "release.ReleasedAt >= m.RevokedAt", "true", "TestStrictSimulationOfOutdated"),
+		mutant("a leaving member keeps nothing", "plan_release.go", "(m.Slots).Intersect(finishing)", `("")`, "TestStrictSimulationOfOutdated"),
+		mutant("an acknowledgement ignores running calls", "reconciler.go", "&& callsRun:", "&& callsRun && false:", "TestSlowCallDelaysOnly"),
+		mutant("a revoked success still counts", "task_runner.go", "r.succeeded--", "", "TestRunForgetsSuccess"),
+		mutant("a call starts beside its predecessor", "task_runner.go", "if r.running[i] == nil {", "if true {", "TestRunWaitsForCanceled"),
+		mutant("work starts on an expired lease", "task_runner.go", "if !g.leaseValid() {", "if false {", "TestRunStartsNothing"),
+		mutant("a write without a reply is not fenced", "task_values.go", "w.unknownRev = rev", "_ = rev", "TestTaskPutRefusesLate"),
+	})
+}

@@ -1,0 +1,124 @@
+package balance
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// startTask returns the task of a member with one strict index.
+func startTask(t *testing.T, s *natstest.Server) (*runMember, *Task) {
+	tasks := make(chan *Task, 2)
+	m := startRun(t, s, "a", Config{Mode: StrictIndex}, func(ctx context.Context, task *Task) error {
+		tasks <- task
+		return untilCanceled(ctx, task)
+	})
+	return m, natstest.Await(t, "the call", tasks)
+}
+
+// The function returns every error, and its calls of Put and Get have a context that never ends.
+func TestTaskWaitsForNATS(t *testing.T) {
+	for name, tt := range map[string]struct {
+		outage time.Duration
+		starts int
+	}{"short outage": {500 * time.Millisecond, 2}, "lost lease": {2 * ttl, 4}} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			var failures atomic.Int32
+			cfg := Config{Partitions: 2, Mode: StrictIndex, Logger: countLogs(&failures, "fail")}
+			a := startRun(t, s, "a", cfg, func(ctx context.Context, task *Task) (err error) {
+				for err == nil && ctx.Err() == nil {
+					time.Sleep(100 * time.Millisecond)
+					if task.Index() == 0 {
+						err = task.Put(context.Background(), "written", []byte("x"))
+					} else {
+						_, err = task.Get(context.Background(), "read")
+					}
+				}
+				if err != nil && !errors.Is(err, ErrNotHeld) {
+					t.Errorf("%v got %v, want ErrNotHeld", task, err)
+				}
+				return err
+			})
+
+			s.Stop()
+			time.Sleep(tt.outage)
+			if tt.outage > ttl {
+				a.check(t, 2)
+			}
+			s.Start()
+			time.Sleep(2 * ttl)
+			a.check(t, tt.starts, "0/2", "1/2")
+			if got := failures.Load(); got != 0 {
+				t.Errorf("%d failures were logged, want none", got)
+			}
+		})
+	}
+}
+
+// A copy of a write that got no reply reaches the server after the next write.
+func TestTaskPutRefusesLateWrite(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, task := startTask(t, s)
+		nc := s.Connect()
+		writes := natstest.Must(nc.SubscribeSync("$KV.*." + valueKey("g", "k")))(t)
+		natstest.Check(t, nc.Flush())
+
+		a.link.CutReplies()
+		if err := task.Put(within(t, 100*time.Millisecond), "k", []byte("old")); !errors.Is(err, fabric.ErrUnknownOutcome) {
+			t.Fatalf("Put without a reply = %v, want fabric.ErrUnknownOutcome", err)
+		}
+		a.link.Heal()
+		natstest.Check(t, task.Put(t.Context(), "k", []byte("new")))
+
+		late := natstest.Must(writes.NextMsg(time.Second))(t)
+		natstest.Must(nc.RequestMsg(&nats.Msg{Subject: late.Subject, Header: late.Header, Data: late.Data}, time.Second))(t)
+		if got := string(natstest.Must(task.Get(t.Context(), "k"))(t)); got != "new" {
+			t.Errorf("Get = %q, want the later value", got)
+		}
+	})
+}
+
+// The fence has changed after a write without a reply: by a rewrite that got no reply either, or
+// because another member has the index.
+func TestTaskPutFindsNewerFence(t *testing.T) {
+	for name, want := range map[string]error{"own": nil, "successor's": ErrNotHeld} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			a, task := startTask(t, s)
+			a.link.CutReplies()
+			task.Put(within(t, 100*time.Millisecond), "k", nil)
+			a.link.Heal()
+
+			m := task.group.member
+			natstest.Check(t, m.host.Session.Bucket().Update(t.Context(), m.cfg.fenceKey(0), 0, func([]byte) ([]byte, error) {
+				view, _ := m.roster.View()
+				id := membershipOf(view.Members[0])
+				if want != nil {
+					id = membershipID{"b", id.inc + 1, 1}
+				}
+				return newFence(m.cfg.fenceKey(0), id, view), nil
+			}))
+			if err := task.Put(t.Context(), "k", nil); !errors.Is(err, want) {
+				t.Errorf("Put = %v, want %v", err, want)
+			}
+		})
+	}
+}
+
+func TestTaskPutDoesNotRetryBadInput(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		_, task := startTask(t, s)
+		for key, size := range map[string]int{"a@b": 1, "huge": 8 << 20} {
+			ctx := within(t, time.Second)
+			if err := task.Put(ctx, key, make([]byte, size)); err == nil || ctx.Err() != nil {
+				t.Errorf("Put of %d bytes under %q = %v, want an error at once", size, key, err)
+			}
+		}
+	})
+}
