@@ -15,6 +15,10 @@ import (
 // does not redact it.
 const urlForm = "nats://host:4222 (or tls, ws, wss)"
 
+// errUnescapedSecret does not say which character it is, because that is a part of the secret.
+var errUnescapedSecret = errors.New("has a special character in its user name, password or token: " +
+	"percent-encode it, as in %2F for a slash, or pass the credentials separately")
+
 // Parse checks a list of servers and returns it in the form that nats.go takes. It accepts harmless
 // mistakes: spaces, quotes around an element or the list, empty elements, and tcp:// for nats://. Its
 // errors name the invalid element without revealing secrets.
@@ -24,7 +28,8 @@ func Parse(list string) (string, error) {
 		return "", nil
 	}
 	var servers []string
-	for one := range strings.SplitSeq(list, ",") {
+	elements := strings.Split(list, ",")
+	for i, one := range elements {
 		if one = trim(one); one == "" {
 			continue
 		}
@@ -32,6 +37,9 @@ func Parse(list string) (string, error) {
 			one = "nats://" + rest
 		}
 		if err := checkServer(one); err != nil {
+			if hasUnescapedSecret(one, elements[i+1:]) {
+				err = errUnescapedSecret
+			}
 			shown := one
 			if strings.Contains(list, "@") { // a password with a comma in it looks like two elements
 				shown = list
@@ -75,7 +83,25 @@ func checkServer(one string) error {
 	if err != nil || u.Hostname() == "" || u.Port() != "" && !isPort(u.Port()) || !isScheme(u.Scheme) {
 		return errors.New("is not of the form " + urlForm)
 	}
+
+	// In user:12/34@host, the start of the password looks like a port. Only websockets have a path.
+	end := strings.IndexAny(rest, "/?#")
+	if end >= 0 && strings.Contains(rest[end:], "@") && !strings.HasPrefix(u.Scheme, "ws") {
+		return errUnescapedSecret
+	}
 	return nil
+}
+
+// hasUnescapedSecret reports whether an invalid server would be valid without its credentials. If
+// they contain a comma, they continue in the following elements of the list.
+func hasUnescapedSecret(one string, following []string) bool {
+	for _, next := range following {
+		if strings.Contains(one, "@") || strings.Contains(next, "://") {
+			break
+		}
+		one += "," + trim(next)
+	}
+	return strings.Contains(one, "@") && checkServer(hideUsers(one)) == nil
 }
 
 // checkWebsocketMix refuses a list that mixes websocket and other URLs, which nats.go would refuse on every

@@ -1,6 +1,7 @@
 package address
 
 import (
+	"errors"
 	"strings"
 	"testing"
 )
@@ -26,6 +27,8 @@ func TestParse(t *testing.T) {
 		`"nats://a","nats://b"`:    "nats://a,nats://b",
 		"tcp://a:4222":             "nats://a:4222",
 		"nats://a:4222\r\n":        "nats://a:4222",
+		"nats://u:a%2Fb@c@a":       "nats://u:a%2Fb@c@a",
+		"wss://a/b@c":              "wss://a/b@c",
 		"nats://a:4222/":           "nats://a:4222/",
 	} {
 		if got, err := Parse(in); got != want || err != nil {
@@ -48,11 +51,11 @@ func TestParseRefuses(t *testing.T) {
 		"nats://u:secret@":       `server "nats://***@"` + plain,
 		"nats://u:secret@a:port": `server "nats://***@a:port"` + plain,
 		"nats://u:secret@a b":    `server "nats://***@a b"` + plain,
-		"nats://u:sec%zzret@a":   `server "nats://***@a"` + plain,
+		"http://u:secret@a":      `server "http://***@a"` + plain,
 		"nats://u:secret":        `server "nats://u:***"` + plain,
 		"u:secret":               `server "u:***"` + plain,
 		"u:secret@a:x,nats://b":  `server "***@a:x,nats://b"` + plain,
-		"nats://u:x,secret@b":    `server "nats://***@b"` + plain,
+		"a:x,nats://u:secret@b":  `server "***@b"` + plain,
 		"nats://u:secret@a\x7f":  `server "nats://***@a\x7f"` + plain,
 	} {
 		got, err := Parse(in)
@@ -65,6 +68,22 @@ func TestParseRefuses(t *testing.T) {
 		}
 		if again := HideIn(err.Error()); again != err.Error() {
 			t.Errorf("Parse(%q): the error %q is shown as %q", in, err, again)
+		}
+	}
+}
+
+func TestParseNamesUnescapedSecret(t *testing.T) {
+	secrets := []string{"u:12/hunter", "u:/hunter", "u:12#hunter", "u:12?hunter", "hunter/token", "u:a@hunter/b", "u:a,hunter,b"}
+	for _, special := range "/#?%^, \"<>[]{}|\\`é" {
+		secrets = append(secrets, "u:hunter"+string(special)+"hunter")
+	}
+
+	for _, secret := range secrets {
+		for _, list := range []string{secret + "@h", "nats://" + secret + "@h:4222", "tls://g,tls://" + secret + "@h,tls://i"} {
+			_, err := Parse(list)
+			if !errors.Is(err, errUnescapedSecret) || strings.Contains(err.Error(), "hunter") || HideIn(err.Error()) != err.Error() {
+				t.Errorf("Parse(%q) = %v, want an error that names the password without showing it", list, err)
+			}
 		}
 	}
 }
