@@ -53,6 +53,8 @@ func (n *Node) JetStream(ctx context.Context) (jetstream.JetStream, error) {
 	if err != nil {
 		return nil, err
 	}
+	n.monitorStreamConn(cn)
+
 	if cfg.Domain != "" {
 		return jetstream.NewWithDomain(cn.NC, cfg.Domain)
 	}

@@ -2,6 +2,7 @@ package fabric
 
 import (
 	"errors"
+	"iter"
 	"slices"
 	"time"
 
@@ -14,15 +15,18 @@ import (
 
 // start starts the goroutines that run until the node ends.
 func (n *Node) start() {
+	events := n.Events(n.ctx)
+	n.wg.Go(func() { n.logOutages(events) })
+
 	refused := func(err error) { n.events.add(Event{Kind: Disconnected, Err: err}) }
-	n.conn.OnError(n.asyncError)
-	n.conn.OnRefusal(refused)
-	n.wg.Go(func() { n.watchConn(n.conn) })
-	if n.control != n.conn {
-		n.control.OnError(n.asyncError)
-		n.control.OnRefusal(refused)
-		n.wg.Go(func() { n.watchConn(n.control) })
+	for _, cn := range slices.Compact([]*conn.Conn{n.conn, n.control}) {
+		cn.OnError(n.asyncError)
+		cn.OnRefusal(refused)
+		n.monitorSubscriptions(cn)
+		n.wg.Go(func() { n.watchConn(cn) })
 	}
+	n.session.AddReadinessCheck("subscriptions", n.losses.notReadyReason)
+
 	if !n.cfg.Passive {
 		n.wg.Go(n.watchSession)
 		n.wg.Go(n.reportOverdueWork)
@@ -48,16 +52,12 @@ func (n *Node) asyncError(err error, sub *nats.Subscription) {
 			})
 		}
 	case errors.Is(err, nats.ErrMaxSubscriptionsExceeded):
-		n.cfg.Logger.Warn("this process has reached the server's subscription limit, so after a reconnect it may miss messages and lose its lease",
-			"pid", n.cfg.PID, "err", conn.ErrSubscriptions)
-	case errors.Is(err, nats.ErrPermissionViolation):
-		op, subject := conn.Violation(err)
-		// This can happen after a reconnect, when no call returns the error. An alias is optional.
-		if op == "subscribe" && !n.subjects.IsAlias(subject) {
-			n.cfg.Logger.Warn("the server refused a subscription, so this process misses its messages; check the user's permissions",
-				"pid", n.cfg.PID, "err", &PermissionError{Op: op, Subject: subject})
+		if n.losses.vitalError() == nil { // otherwise each reconnect would repeat the warning
+			n.cfg.Logger.Warn("this process has reached the server's subscription limit, so after a reconnect it may miss messages and lose its lease",
+				"pid", n.cfg.PID, "err", conn.ErrSubscriptions)
 		}
-		n.transport.outcomes.handleDenial(op, subject)
+	case errors.Is(err, nats.ErrPermissionViolation):
+		n.transport.outcomes.handleDenial(conn.Violation(err))
 	}
 }
 
@@ -102,6 +102,22 @@ func (n *Node) watchConn(cn *conn.Conn) {
 				n.onConnClosed()
 				return
 			}
+		}
+	}
+}
+
+// logOutages logs the start and the end of each outage once, also if it concerns two connections.
+// It is not part of watchConn, because a Logger may block.
+func (n *Node) logOutages(events iter.Seq2[Event, error]) {
+	var began time.Time // zero while connected
+	for ev := range events {
+		switch {
+		case ev.Kind == Disconnected && began.IsZero():
+			began = time.Now()
+			n.cfg.Logger.Info("disconnected from NATS; retrying", "pid", n.cfg.PID)
+		case ev.Kind == Reconnected && !began.IsZero():
+			n.cfg.Logger.Info("reconnected to NATS", "pid", n.cfg.PID, "after", time.Since(began).Round(time.Millisecond))
+			began = time.Time{}
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -26,7 +27,8 @@ type Conn struct {
 	gate      Gate            // used only if the connection is owned
 	reconnect reconnectPolicy // used only if the connection is owned
 
-	probeSem chan struct{} // capacity 1: serializes calls of ProbeSubLimit
+	monitor  atomic.Pointer[SubscriptionMonitor] // nil until MonitorSubscriptions is called
+	probeSem chan struct{}                       // capacity 1: serializes calls of ProbeSubLimit
 
 	mu          sync.Mutex               // guards the fields below
 	denied      map[string]denial        // the latest denial for each subject; at most maxDenied
@@ -87,6 +89,10 @@ func (c *Conn) AsyncError(sub *nats.Subscription, err error) {
 		c.recordDenial(op, subject, true)
 		c.mu.Unlock()
 	}
+	if m := c.monitor.Load(); m != nil {
+		m.recordRefusal(err)
+	}
+
 	c.mu.Lock()
 	if errors.Is(err, nats.ErrMaxSubscriptionsExceeded) {
 		c.subLimitAt = time.Now()
@@ -113,13 +119,39 @@ func Violation(err error) (op, subject string) {
 	if strings.Contains(text, "violation for subscription") {
 		op = "subscribe"
 	}
-	_, rest, _ := strings.Cut(err.Error(), `"`)
-	subject, _, _ = strings.Cut(rest, `"`)
-	if rest, ok := strings.CutPrefix(subject, wire.ReturnPrefix); ok { // permissions must allow every nonce
-		_, rest, _ = strings.Cut(rest, ".")
-		subject = wire.ReturnPrefix + "*." + rest
+	return op, withAnyNonce(quotedAfter(err.Error(), ""))
+}
+
+// quotedAfter returns the first quoted string in text that follows prefix, or "".
+func quotedAfter(text, prefix string) string {
+	_, rest, _ := strings.Cut(text, prefix+`"`)
+	quoted, _, _ := strings.Cut(rest, `"`)
+	return quoted
+}
+
+// withAnyNonce replaces the nonce in a return address, because permissions must allow every nonce.
+func withAnyNonce(subject string) string {
+	rest, ok := strings.CutPrefix(subject, wire.ReturnPrefix)
+	if !ok {
+		return subject
 	}
-	return op, subject
+	_, rest, _ = strings.Cut(rest, ".")
+	return wire.ReturnPrefix + "*." + rest
+}
+
+// deniedSince reports whether the server has reported a violation on subject at t or later.
+func (c *Conn) deniedSince(subject string, t time.Time) bool {
+	c.recordLastError()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return !c.denied[withAnyNonce(subject)].at.Before(t)
+}
+
+// hitSubLimitSince reports whether the server has reported its subscription limit after t.
+func (c *Conn) hitSubLimitSince(t time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.subLimitAt.After(t)
 }
 
 // RequestDenied returns the permission violation that explains why a request to subject got no reply, or
@@ -193,23 +225,27 @@ func (c *Conn) ProbeSubLimit(ctx context.Context, n int) bool {
 		return false
 	}
 	subject := c.subjects.Mark(wire.Random(wire.NonceLen)) + "more"
-	var sub *nats.Subscription
-	for i := range n {
-		name := subject + "s" // all but the last share a subject, which is cheaper for a NATS cluster
-		if i == n-1 {
-			name = subject
-		}
-		var err error
-		if sub, err = c.NC.SubscribeSync(name); err != nil {
+
+	// All but the last share a subject, which is cheaper for a NATS cluster. They receive nothing.
+	unused := make(chan *nats.Msg)
+	for range n - 1 {
+		sub, err := c.NC.ChanSubscribe(subject+"s", unused)
+		if err != nil {
 			return false // the connection is closed
 		}
 		defer sub.Unsubscribe() // fails on a closed connection only
 	}
+	sub, err := c.NC.SubscribeSync(subject)
+	if err != nil {
+		return false
+	}
+	defer sub.Unsubscribe()
+
 	// On a NoEcho connection the message itself is not delivered, but the server's 503 for it is.
 	if c.NC.PublishRequest(subject, subject, nil) != nil || c.NC.FlushWithContext(ctx) != nil {
 		return false
 	}
-	_, err := sub.NextMsg(time.Nanosecond)
+	_, err = sub.NextMsg(time.Nanosecond)
 	// If permissions forbid the test message, its absence proves nothing.
 	return errors.Is(err, nats.ErrTimeout) && c.RequestDenied(c.subjects.Mark("*")+"more") == nil
 }

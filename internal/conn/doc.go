@@ -4,7 +4,8 @@
 //
 // Package fabric calls [Dial] when a node joins, and uses the [Conn] to explain missing replies. A [Scope]
 // owns the subscriptions and goroutines that last until the node closes. [Online] and [WrapError] translate
-// the errors of nats.go into the fabric's.
+// the errors of nats.go into the fabric's. A [SubscriptionMonitor] restores the subscriptions that
+// the server has dropped.
 //
 // A borrowed connection is never closed, and has neither a [Gate] nor a reconnect policy.
 //

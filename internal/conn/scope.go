@@ -98,6 +98,13 @@ func (s *Scope) add(subject string, subscribe func() (*nats.Subscription, error)
 	return sub, nil
 }
 
+// Has reports whether the scope has a subscription to subject.
+func (s *Scope) Has(subject string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.subs, func(sub *nats.Subscription) bool { return sub.Subject == subject && sub.IsValid() })
+}
+
 // Confirm waits until the server has processed all subscriptions on nc. It then calls refused to check
 // whether the server rejected the subscription to subject, and returns that result. ctx must have a
 // deadline.

@@ -95,7 +95,7 @@ func notReadyReasons(ctx context.Context, node *fabric.Node) (why []string) {
 	}
 
 	if st, _ := s.State(); errors.Is(st.Err, lease.ErrPassive) {
-		return why // a passive node needs no lease
+		return append(why, s.FailedChecks()...) // a passive node needs no lease
 	}
 	if node.LeaseLeft() == 0 {
 		why = append(why, fmt.Sprintf("lease: not renewed for %v", s.Unrenewed().Round(100*time.Millisecond)))

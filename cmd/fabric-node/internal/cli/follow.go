@@ -60,6 +60,8 @@ func (a *App) NoteOutages(ctx context.Context, node *fabric.Node) (stop func()) 
 			case err != nil:
 			case ev.Kind == fabric.Disconnected && isAuthError(ev.Err):
 				a.Note("disconnected, and the server refuses the credentials: trying again: %v", ev.Err)
+			case a.Opts.Verbose && (ev.Kind == fabric.Disconnected || ev.Kind == fabric.Reconnected):
+				// The node's log already shows it.
 			case ev.Kind == fabric.Disconnected:
 				a.Note("disconnected: trying again until a server answers")
 			case ev.Kind == fabric.Lost:
