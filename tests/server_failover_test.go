@@ -66,7 +66,8 @@ func TestLossOfAnEmbeddedServer(t *testing.T) {
 				h.process.kill()
 				log = slices.AppendSeq(log, strings.Lines(h.process.stderr()))
 			}
-			if slices.ContainsFunc(log, func(line string) bool { return strings.Contains(line, "starved=true") }) {
+			starved := slices.ContainsFunc(log, func(line string) bool { return strings.Contains(line, "starved=true") })
+			if starved && tt.name != "crash" { // starved servers do not wait for a peer that has no route
 				t.Skip("the servers were starved of CPU, and then wait longer on purpose; run this test alone")
 			}
 

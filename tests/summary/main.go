@@ -1,12 +1,13 @@
 // Command summary turns the output of go test -json into the report that .ci/run prints.
 //
 //	go test -json ./... | tee events | summary print
-//	summary count <events
+//	summary count [docs/internals/guarantee-tests.md] <events
 //
 // The verb print shows what a plain go test would show: a line for each package, and the output of the
 // tests that failed. The verb count adds up the results, and groups the skipped tests by their reason,
-// which go test only shows among all other output of -v. Neither verb fails because a test did: the exit
-// code of go test says that.
+// which go test only shows among all other output of -v. Given the page that maps guarantees to
+// tests, it also names each guarantee whose test was skipped. Neither verb fails because a test
+// did: the exit code of go test says that.
 package main
 
 import (
@@ -24,12 +25,22 @@ import (
 )
 
 func main() {
-	verbs := map[string]func(io.Reader, io.Writer) error{"print": printResults, "count": countResults}
-	if len(os.Args) != 2 || verbs[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: go test -json ./... | summary print|count")
+	var err error
+	switch args := os.Args[1:]; {
+	case slices.Equal(args, []string{"print"}):
+		err = printResults(os.Stdin, os.Stdout)
+	case slices.Equal(args, []string{"count"}):
+		err = countResults(os.Stdin, os.Stdout, "")
+	case len(args) == 2 && args[0] == "count":
+		var page []byte
+		if page, err = os.ReadFile(args[1]); err == nil {
+			err = countResults(os.Stdin, os.Stdout, string(page))
+		}
+	default:
+		fmt.Fprintln(os.Stderr, "usage: go test -json ./... | summary print|count [GUARANTEE-TESTS]")
 		os.Exit(2)
 	}
-	if err := verbs[os.Args[1]](os.Stdin, os.Stdout); err != nil {
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "summary:", err)
 		os.Exit(1)
 	}
@@ -101,7 +112,7 @@ func printResults(r io.Reader, w io.Writer) error {
 
 // countResults counts each test once, also if the input has several runs. A test that one run has skipped
 // and another has run is not counted as skipped.
-func countResults(r io.Reader, w io.Writer) error {
+func countResults(r io.Reader, w io.Writer, guaranteePage string) error {
 	rank := map[string]int{"skip": 1, "pass": 2, "fail": 3}
 	results := map[[2]string]result{}
 	err := readResults(r, io.Discard, func(res result) {
@@ -123,6 +134,9 @@ func countResults(r io.Reader, w io.Writer) error {
 	mostFirst := func(a, b string) int { return cmp.Or(skipped[b]-skipped[a], cmp.Compare(a, b)) }
 	for _, reason := range slices.SortedFunc(maps.Keys(skipped), mostFirst) {
 		fmt.Fprintf(w, "%5d skipped: %s\n", skipped[reason], reason)
+	}
+	for _, line := range skippedGuarantees(guaranteePage, maps.Values(results)) {
+		fmt.Fprintln(w, line)
 	}
 	_, err = fmt.Fprintf(w, "%d passed, %d failed, %d skipped\n", total["pass"], total["fail"], total["skip"])
 	return err

@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"io"
+	"os"
 	"strings"
 	"testing"
 )
@@ -22,6 +23,10 @@ func events(test, action string, output ...string) string {
 }
 
 func TestReports(t *testing.T) {
+	page, err := os.ReadFile("../../docs/internals/guarantee-tests.md")
+	if err != nil {
+		t.Fatal(err)
+	}
 	slow := func(test string) string {
 		return events(test, "skip", "    a_test.go:3: starting", "    a_test.go:4: takes long; to run it: FABRIC_TEST=ci go test p -run '^"+test+"$'", "--- SKIP: "+test)
 	}
@@ -31,6 +36,13 @@ func TestReports(t *testing.T) {
 			input:   slow("TestA") + slow("TestB") + events("TestC", "skip", "    c_test.go:9: run as root") + events("TestD", "skip") + events("", "pass", "PASS", "ok  p 1s"),
 			printed: "ok  p 1s\n",
 			counted: "    2 skipped: takes long; to run it: FABRIC_TEST=ci go test\n    1 skipped: no reason given\n    1 skipped: run as root\n0 passed, 0 failed, 4 skipped\n",
+		},
+		{
+			name:  "a guarantee is named unless its test is marked as slow",
+			input: events("TestLossOfAnEmbeddedServer/freeze", "skip", "    a_test.go:1: starved") + events("TestLossOfAnEmbeddedServer", "pass") + slow("TestGracefulStop"),
+			counted: "    1 skipped: starved\n    1 skipped: takes long; to run it: FABRIC_TEST=ci go test\n" +
+				`NOT FULLY TESTED: the guarantee "A fabric survives the loss of a minority of its replicas", ` +
+				"because TestLossOfAnEmbeddedServer/freeze was skipped: starved\n1 passed, 0 failed, 2 skipped\n",
 		},
 		{
 			name:    "the transcript of a script is not its reason",
@@ -68,6 +80,6 @@ func TestReports(t *testing.T) {
 			}
 		}
 		check("print", printResults, tt.printed)
-		check("count", countResults, tt.counted)
+		check("count", func(r io.Reader, w io.Writer) error { return countResults(r, w, string(page)) }, tt.counted)
 	}
 }
