@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/progress"
 )
 
 // replicaPollInterval is how often Repair checks whether the replicas are current.
@@ -101,9 +102,11 @@ func (b *Bucket) updateSettings(ctx context.Context, cfg jetstream.StreamConfig,
 func (b *Bucket) awaitReplicas(ctx context.Context) error {
 	tick := time.NewTicker(replicaPollInterval)
 	defer tick.Stop()
+	var catchUp progress.CatchUp
 	for {
 		info, err := b.info(ctx)
 		if err == nil {
+			catchUp.Observe(ctx, info.Cluster)
 			current, want := 1, info.Config.Replicas
 			if info.Cluster != nil {
 				for _, r := range info.Cluster.Replicas {

@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/progress"
 )
 
 // SetReplicas sets the number of replicas of each existing stream, and returns when all replicas are
@@ -14,8 +16,9 @@ import (
 func (s *Store) SetReplicas(ctx context.Context, replicas int, dry bool) (found []*ConfigError, err error) {
 	for _, name := range []string{s.mailName(), s.deadName()} {
 		had := replicas
+		var catchUp progress.CatchUp
 		err := s.retry(ctx, func(ctx context.Context) error {
-			have, current, config, err := s.replicaCounts(ctx, name)
+			have, group, config, err := s.readReplicas(ctx, name)
 			if errors.Is(err, jetstream.ErrStreamNotFound) {
 				return nil
 			}
@@ -25,7 +28,8 @@ func (s *Store) SetReplicas(ctx context.Context, replicas int, dry bool) (found 
 					err = s.updateReplicas(ctx, name, replicas, config)
 				}
 			}
-			if err == nil && !dry && current < replicas {
+			catchUp.Observe(ctx, group)
+			if current := countCurrent(group); err == nil && !dry && current < replicas {
 				err = fmt.Errorf("%d of %d replicas are current", current, replicas)
 			}
 			return err
@@ -45,7 +49,7 @@ func (s *Store) SetReplicas(ctx context.Context, replicas int, dry bool) (found 
 func (s *Store) RaiseMailboxLimit(ctx context.Context, dry bool) (found []*ConfigError, err error) {
 	name := s.mailName()
 	err = s.retry(ctx, func(ctx context.Context) error {
-		_, _, config, err := s.replicaCounts(ctx, name)
+		_, _, config, err := s.readReplicas(ctx, name)
 		if errors.Is(err, jetstream.ErrStreamNotFound) {
 			return nil
 		}
@@ -94,25 +98,31 @@ func (s *Store) Streams(ctx context.Context) (found []*jetstream.StreamInfo, err
 	return found, nil
 }
 
-// replicaCounts returns a stream's configured and current numbers of replicas, and its settings. The
+// readReplicas returns a stream's configured number of replicas, their state, and its settings. The
 // settings are raw JSON, so that an update preserves those that this version does not know.
-func (s *Store) replicaCounts(ctx context.Context, name string) (have, current int, config map[string]json.RawMessage, err error) {
+func (s *Store) readReplicas(ctx context.Context, name string) (have int, group *jetstream.ClusterInfo, config map[string]json.RawMessage, err error) {
 	var info struct {
 		Config  map[string]json.RawMessage `json:"config"`
 		Cluster *jetstream.ClusterInfo     `json:"cluster"`
 	}
 	if err := s.apiRequest(ctx, "STREAM.INFO."+name, nil, &info); err != nil {
-		return 0, 0, nil, err
+		return 0, nil, nil, err
 	}
-	current = 1
-	if info.Cluster != nil {
-		for _, r := range info.Cluster.Replicas {
+	err = json.Unmarshal(info.Config["num_replicas"], &have)
+	return have, info.Cluster, info.Config, err
+}
+
+// countCurrent returns the number of replicas that are up to date, including the leader.
+func countCurrent(group *jetstream.ClusterInfo) int {
+	current := 1
+	if group != nil {
+		for _, r := range group.Replicas {
 			if r.Current && !r.Offline {
 				current++
 			}
 		}
 	}
-	return have, current, info.Config, json.Unmarshal(info.Config["num_replicas"], &have)
+	return current
 }
 
 func (s *Store) updateReplicas(ctx context.Context, name string, replicas int, config map[string]json.RawMessage) error {
