@@ -15,6 +15,8 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/progress"
 )
 
 const (
@@ -43,6 +45,7 @@ type diskMonitor struct {
 	srv      *server.Server
 	opts     *server.Options // the options that srv currently has
 	log      *serverLogger
+	warnings *slog.Logger
 	free     func() (int64, error)
 	capacity func() int64 // the number of bytes that streams may use
 	connect  func() (*nats.Conn, error)
@@ -69,6 +72,7 @@ func (s *Server) startDiskMonitor(ctx context.Context, r *instance) *diskMonitor
 	f := &diskMonitor{
 		srv: r.srv, opts: r.opts, log: r.log, connect: func() (*nats.Conn, error) { return s.Connect(nats.Name("natsfabric embedded"), nats.NoReconnect()) },
 		free: func() (int64, error) { return diskFree(dir) }, capacity: func() int64 { return capacity(dir, slog.New(slog.DiscardHandler)) },
+		warnings: r.warnings,
 		peerIsUp: func(name string) bool { return isUp(r.srv, name) },
 		reserve:  min(minDiskSpace, r.opts.JetStreamMaxStore/2), lastGrowCheck: time.Now(),
 	}
@@ -111,7 +115,7 @@ func (m *diskMonitor) needsRestart() bool {
 // stream after a failed write. If the server does not start, perhaps because the disk is full again, it
 // retries until Shutdown is called.
 func (s *Server) restartAfterFullDisk(ctx context.Context) {
-	log := s.current().log.log
+	log := s.cfg.warningLogger()
 	log.Warn("restarting the server to resume streams that a full disk had stopped")
 	for {
 		err := s.restartInstance(ctx)
@@ -143,12 +147,13 @@ func (m *diskMonitor) checkDisk(ctx context.Context) {
 	}
 	low := free < m.reserve || m.low && free < 2*m.reserve
 	if low != m.low || !m.holdsKnown || m.holdCheckDue() {
-		if err := m.setHolds(ctx, low); err != nil {
+		err := progress.Run(ctx, replyTimeout, func(ctx context.Context) error { return m.setHolds(ctx, low) })
+		if err != nil {
 			m.log.log.Debug("cannot adapt the stream limits to the free disk space yet", "err", err)
 			return
 		}
 		if low != m.low {
-			m.log.log.Warn("free space on the disk of the store has changed", "free", free, "nearly_full", low)
+			m.warnings.Warn("free space on the disk of the store has changed", "free", free, "nearly_full", low)
 		}
 		m.low, m.holdsKnown, m.lastHoldCheck = low, true, time.Now()
 	}
@@ -200,8 +205,6 @@ func (m *diskMonitor) raiseStoreLimit() {
 // setHolds puts the streams that have a size limit on hold if low is true, and otherwise restores their
 // limits.
 func (m *diskMonitor) setHolds(ctx context.Context, low bool) error {
-	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
-	defer cancel()
 	nc, err := m.connect()
 	if err != nil {
 		return err
@@ -214,6 +217,7 @@ func (m *diskMonitor) setHolds(ctx context.Context, low bool) error {
 	list := js.ListStreams(ctx)
 	var changed []jetstream.StreamConfig
 	for info := range list.Info() {
+		progress.Report(ctx)
 		if cfg, change := m.configWithHold(info, low); change {
 			changed = append(changed, cfg)
 		}
@@ -225,6 +229,7 @@ func (m *diskMonitor) setHolds(ctx context.Context, low bool) error {
 		if _, err := js.UpdateStream(ctx, cfg); err != nil {
 			return fmt.Errorf("stream %s: %w", cfg.Name, err)
 		}
+		progress.Report(ctx)
 	}
 	return nil
 }

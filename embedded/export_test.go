@@ -19,10 +19,10 @@ var ReadPeerList = readPeerList
 
 // The subjects and the format that early elections use.
 var (
-	VoteSubject      = voteSubject
-	VoteRequest      = voteRequest
-	PostponeRequest  = postponeRequest
-	KnowsVoteRequest = knowsVoteRequest
+	VoteSubject        = voteSubject
+	VoteRequest        = voteRequest
+	PostponeRequest    = postponeRequest
+	CheckServerVersion = checkServerVersion
 )
 
 const ReportSubject = reportSubject
@@ -39,12 +39,14 @@ func RaftGroupOf(s *Server, stream string) (string, server.RaftzGroup) {
 }
 
 // RunPeerMonitor runs a monitor on s with the caller's ticks, until ctx ends.
-func RunPeerMonitor(ctx context.Context, s *Server, ticks <-chan time.Time) error {
-	m, err := s.newPeerMonitor(s.current())
-	if err == nil {
-		m.run(ctx, ticks)
-	}
-	return err
+func RunPeerMonitor(ctx context.Context, s *Server, ticks <-chan time.Time) {
+	s.newPeerMonitor(s.current()).run(ctx, ticks)
+}
+
+// Metadata returns what s says about itself.
+func Metadata(s *Server) map[string]string {
+	status, _ := s.current().srv.Varz(nil)
+	return status.Metadata
 }
 
 // MonitoredGroups returns the Raft groups in which s would start early elections.

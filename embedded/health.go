@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
 )
 
 // A server learns that its name is in use when the other server dials it, about once a second.
@@ -58,13 +60,25 @@ func (s *Server) checkMembership(i *instance) error {
 	if err != nil {
 		return err
 	}
-	voters, err := readPeerList(stored.metaGroupDir)
+	return checkVoter(stored.metaGroupDir, s.Name(), connectedPeers(i.srv), server.VERSION)
+}
+
+// checkVoter returns an error unless the peer list in dir has the named server. With an untested
+// version of nats-server, a list that has none of the connected peers either is in an unknown
+// format. The check then passes, because no server would ever become ready otherwise.
+func checkVoter(dir, name string, peers []string, version string) error {
+	voters, err := readPeerList(dir)
+	isVoter := func(member string) bool { return slices.Contains(voters, peerID(member)) }
+	if checkServerVersion(version) != nil && !slices.ContainsFunc(peers, isVoter) {
+		return nil
+	}
+
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrStore, err)
 	}
-	if !slices.Contains(voters, peerID(s.Name())) {
+	if !isVoter(name) {
 		return fmt.Errorf("embedded: the cluster has not accepted %q as a voter yet; "+
-			"if that name was removed, start with an empty store and a new name", s.Name())
+			"if that name was removed, start with an empty store and a new name", name)
 	}
 	return nil
 }

@@ -23,8 +23,6 @@ import (
 
 // requestAPI sends a JetStream API request, or raw bytes, and decodes the reply.
 func requestAPI(ctx context.Context, nc *nats.Conn, subject string, request, answer any) error {
-	ctx, cancel := context.WithTimeout(ctx, chunkTimeout)
-	defer cancel()
 	data, raw := request.([]byte)
 	if !raw && request != nil {
 		var err error

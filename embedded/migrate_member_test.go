@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"testing"
 	"time"
 
@@ -50,7 +51,8 @@ func TestMigrateFromAMember(t *testing.T) {
 	if got := copied.CachedInfo().AckFloor.Consumer; got != 1 {
 		t.Errorf("the consumer has acknowledged %d messages, want 1", got)
 	}
-	if !maps.Equal(readTree(t, store), before) {
-		t.Error("Migrate has changed the member's store")
+	if after := readTree(t, store); !maps.Equal(after, before) {
+		maps.DeleteFunc(after, func(path, content string) bool { return before[path] == content })
+		t.Errorf("Migrate has changed the member's store; these files are new or differ: %q", slices.Sorted(maps.Keys(after)))
 	}
 }

@@ -40,9 +40,14 @@ const (
 // other members only, and those with memory storage. The store knows only the streams that existed
 // while its member was in contact. The result is empty for the store of a standalone server, and of a
 // member that was removed.
-func MissingStreams(store string) ([]string, error) {
+func MissingStreams(store string) ([]string, error) { return missingStreams(store, server.VERSION) }
+
+func missingStreams(store, version string) ([]string, error) {
 	stored, err := inspectStore(store)
 	if err != nil || stored.metaGroupDir == "" {
+		return nil, err
+	}
+	if err := checkMemberFormats(version); err != nil {
 		return nil, err
 	}
 

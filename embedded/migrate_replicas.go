@@ -8,8 +8,10 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/progress"
 )
 
 // assignmentTimeout is how long a cluster may take to list a restored consumer. A server repeats its
@@ -63,12 +65,14 @@ func inheritReplicas(ctx context.Context, nc *nats.Conn, stream string, consumer
 // awaitReplicas waits until a stream and its consumers have leaders, and all their replicas are up to
 // date. The consumers include those in want, unless they have expired.
 func awaitReplicas(ctx context.Context, nc *nats.Conn, name string, replicas int, want []consumerInfo) (streamInfo, []consumerInfo, error) {
+	var catchUp progress.CatchUp
 	for began := time.Now(); ; {
 		stream, err := readStream(ctx, nc, name)
 		if err != nil {
 			return stream, nil, err
 		}
 
+		catchUp.Observe(ctx, &stream.Cluster.ClusterInfo)
 		pending := fmt.Sprintf("%d of %d replicas are current", stream.Cluster.countCurrent(), replicas)
 		if stream.Cluster.complete(replicas) {
 			consumers, complete, err := listConsumers(ctx, nc, name)
@@ -125,7 +129,7 @@ func laggingConsumer(stream streamInfo, consumers []consumerInfo, replicas int) 
 
 // A replicaSet describes the servers that replicate a stream or a consumer. A standalone server leaves
 // it empty.
-type replicaSet server.ClusterInfo
+type replicaSet struct{ jetstream.ClusterInfo }
 
 // countCurrent returns the number of replicas that are up to date, including the leader.
 func (s replicaSet) countCurrent() int {

@@ -302,6 +302,39 @@ func TestMigrateAgainAfterARefusal(t *testing.T) {
 		publish(t, to)
 		checkUnchanged(t, store, to, "A")
 	})
+	t.Run("a consumer of the old server has advanced", func(t *testing.T) {
+		store, want := twoStreams(t)
+		to := refused(t, store)
+		old := start(t, embedded.Config{StoreDir: store})
+		js := natstest.JetStream(t, connect(t, old))
+		natstest.Check(t, nextMessage(t, natstest.Must(js.Consumer(testContext(t), "A", "d"))(t)).DoubleAck(testContext(t)))
+		want["A"] = summarize(t, js, "A")
+		shutdown(t, old)
+		natstest.Must(embedded.Migrate(testContext(t), store, to, 1))(t)
+		checkCopies(t, to, want, 1)
+	})
+	t.Run("a used copy to which the server adds messages too", func(t *testing.T) {
+		for _, a := range []jetstream.StreamConfig{
+			{Name: "A", AllowMsgTTL: true, SubjectDeleteMarkerTTL: time.Hour},
+			{Name: "A", AllowMsgSchedules: true},
+		} {
+			store, _ := storeWith(t, otherStream{a, nil}, otherStream{jetstream.StreamConfig{Name: "B"}, nil})
+			to := refused(t, store)
+			publish(t, to)
+			checkUnchanged(t, store, to, "A")
+		}
+	})
+	t.Run("a partial copy has been used", func(t *testing.T) {
+		store, _ := twoStreams(t)
+		to := refused(t, store)
+		js := natstest.JetStream(t, to)
+		partial := natstest.Stream(t, js, "A").CachedInfo().Config
+		delete(partial.Metadata, "natsfabric_migration_complete")
+		natstest.DeleteStream(t, js, "A")
+		natstest.CreateStream(t, js, partial)
+		publish(t, to)
+		checkUnchanged(t, store, to, "A")
+	})
 	t.Run("another program has created a stream", func(t *testing.T) {
 		store, _ := twoStreams(t)
 		to := refused(t, store)

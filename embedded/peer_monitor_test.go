@@ -21,6 +21,7 @@ import (
 	"github.com/natsfabric/natsfabric/embedded"
 	"github.com/natsfabric/natsfabric/internal/detector"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/replicas"
 	"github.com/natsfabric/natsfabric/internal/servercreds"
 )
 
@@ -51,7 +52,7 @@ func awaitSettledGroup(t *testing.T, srvs []*embedded.Server) (name string, firs
 func TestVoteRequestStartsAnElection(t *testing.T) {
 	natstest.Gate(t)
 	t.Parallel()
-	if !embedded.KnowsVoteRequest(server.VERSION) {
+	if embedded.CheckServerVersion(server.VERSION) != nil {
 		t.Errorf("early elections are off with nats-server %s; if the rest of this test passes, update testedServerMinor", server.VERSION)
 	}
 	cfgs := memberConfigs(t)
@@ -93,16 +94,6 @@ func TestVoteRequestStartsAnElection(t *testing.T) {
 	requestVotes(elected.Term)
 	if _, g := embedded.RaftGroupOf(srvs[0], bucketStream); g.Term != elected.Term || g.Leader != elected.Leader {
 		t.Errorf("a request for the current term gives term %d and leader %q, want %d and %q", g.Term, g.Leader, elected.Term, elected.Leader)
-	}
-}
-
-func TestKnowsVoteRequest(t *testing.T) {
-	for version, want := range map[string]bool{
-		"2.15.3": true, "2.15.40": true, "2.15.5-RC.1": true, "2.14.9": false, "2.16.0": false, "2.150.0": false, "3.15.0": false,
-	} {
-		if got := embedded.KnowsVoteRequest(version); got != want {
-			t.Errorf("KnowsVoteRequest(%q) = %v, want %v", version, got, want)
-		}
 	}
 }
 
@@ -190,8 +181,9 @@ func TestMonitorMeasuresDelays(t *testing.T) {
 	}
 
 	ticks := make(chan time.Time)
-	stopped := natstest.Go(func() error { return embedded.RunPeerMonitor(t.Context(), srvs[0], ticks) })
-	t.Cleanup(func() { natstest.Check(t, <-stopped) })
+	var monitor sync.WaitGroup
+	monitor.Go(func() { embedded.RunPeerMonitor(t.Context(), srvs[0], ticks) })
+	t.Cleanup(monitor.Wait)
 	tickUntil := func(what string, ok func() bool) {
 		t.Helper()
 		natstest.Eventually(t, what, func() bool {
@@ -305,13 +297,38 @@ func TestSaysOnceThatEarlyElectionsAreOff(t *testing.T) {
 			cfg := memberConfigs(t)[0]
 			cfg.Logger = log.logger()
 			tt.change(&cfg)
-			natstest.Check(t, start(t, cfg).Restart(testContext(t)))
+			srv := start(t, cfg)
+			natstest.Check(t, srv.Restart(testContext(t)))
+			if got, want := embedded.Metadata(srv)[replicas.EarlyElectionsKey] != "", tt.name == "default"; got != want {
+				t.Errorf("the metadata announces early elections: %v, want %v", got, want)
+			}
 
 			got := log.containing("early elections are off")
 			if tt.reason == "" && len(got) > 0 || tt.reason != "" && (len(got) != 1 || !strings.Contains(got[0], tt.reason)) {
 				t.Errorf("warnings %q, want the reason %q once", got, tt.reason)
 			}
 		})
+	}
+}
+
+func TestWarningsNeedNoLogger(t *testing.T) {
+	natstest.Gate(t)
+	out := captureDefaultLog(t)
+	cfgs := memberConfigs(t)
+	cfgs[0].Options = func(o *server.Options) { o.Users = []*server.User{{Username: "u", Password: "p"}} }
+	cfgs[1] = memberConfigs(t)[0] // of another cluster
+	cfgs[1].Options = func(o *server.Options) { o.MaxConn = 1 }
+	ownUsers, full := start(t, cfgs[0]), start(t, cfgs[1])
+	if err := ownUsers.AwaitCluster(natstest.Within(t, 6*time.Second)); !errors.Is(err, embedded.ErrNotFormed) {
+		t.Errorf("AwaitCluster = %v, want %v", err, embedded.ErrNotFormed)
+	}
+	shutdown(t, ownUsers)
+	shutdown(t, full)
+
+	for _, want := range []string{"early elections are off, so", "early elections are off until", "waiting for the cluster"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("the default log lacks %q:\n%s", want, out)
+		}
 	}
 }
 

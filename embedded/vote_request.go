@@ -5,17 +5,9 @@ package embedded
 
 import (
 	"encoding/binary"
-	"strings"
 
 	"github.com/nats-io/nats-server/v2/server"
 )
-
-// testedServerMinor is the minor version of nats-server whose vote request the tests cover. A
-// program may be built with a later one, whose format is unknown.
-const testedServerMinor = "2.15"
-
-// knowsVoteRequest reports whether voteRequest is right for that version of nats-server.
-func knowsVoteRequest(version string) bool { return strings.HasPrefix(version, testedServerMinor+".") }
 
 // voteSubject returns the subject, in the system account, on which a Raft group's replicas receive
 // requests for votes.

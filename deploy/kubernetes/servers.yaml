@@ -22,7 +22,8 @@ spec:
       labels: {app.kubernetes.io/name: nats}
     spec:
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 30
+      # A server usually stops within seconds. One that is killed first must recover its store at the next start.
+      terminationGracePeriodSeconds: 600
       # Two servers on one node would fail together. Remove this to try it on fewer than three nodes.
       affinity:
         podAntiAffinity:
@@ -47,9 +48,12 @@ spec:
             - {name: nats, containerPort: 4222}
             - {name: routes, containerPort: 6222}
             - {name: http, containerPort: 8223}
-          # While a server waits for its peers or catches up, it is alive but not ready.
+          # While a server recovers its store, waits for its peers or catches up, it is alive but not ready.
+          # Recovery uses all the CPU that the pod gets, so the reply may be slow.
           livenessProbe:
             httpGet: {path: /livez, port: 8223}
+            timeoutSeconds: 10
+            failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: 8223}
             periodSeconds: 5

@@ -53,17 +53,7 @@ func main() {
 
 // run is one replica. It leaves the fabric before it stops its server.
 func run(ctx context.Context, cfg embedded.Config, httpAddr string) error {
-	srv, err := embedded.Start(ctx, cfg)
-	if err != nil {
-		return err
-	}
-	defer func() {
-		if err := srv.Shutdown(ctx); err != nil {
-			log.Print(err)
-		}
-	}()
-
-	// The probes respond while the server waits for the other replicas.
+	// The probes respond while the server recovers its store, and waits for the other replicas.
 	listener, err := net.Listen("tcp", httpAddr)
 	if err != nil {
 		return err
@@ -73,6 +63,16 @@ func run(ctx context.Context, cfg embedded.Config, httpAddr string) error {
 	defer web.Close()
 	go func() {
 		if err := web.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+			log.Print(err)
+		}
+	}()
+
+	srv, err := embedded.Start(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err := srv.Shutdown(ctx); err != nil {
 			log.Print(err)
 		}
 	}()

@@ -52,8 +52,6 @@ func startHint(cfg embedded.Config, err error) string {
 			advice.Target{Context: clientContext(cfg)}.Command("server migrate --from %s", cfg.StoreDir)
 	case errors.Is(err, embedded.ErrStoreMode):
 		return "add the --routes of its cluster; if that cluster is permanently lost, see: fabric-node server migrate --help"
-	case errors.Is(err, context.DeadlineExceeded):
-		return fmt.Sprintf("a server has %v to read its store, whatever --timeout says; check its disk, and add -v to see its progress", StartTimeout)
 	}
 	return ""
 }
@@ -90,8 +88,8 @@ func addrInUseHint(cfg embedded.Config, err error) string {
 	return "if a NATS server listens there, use that server; otherwise choose another --addr"
 }
 
-// migrateHint returns the hint for a migration that has failed within limit. version is that of the
-// destination.
+// migrateHint returns the hint for a migration that has failed. version is that of the destination.
+// limit is the user's timeout if that has ended the migration, and otherwise 0.
 func migrateHint(err error, version string, limit time.Duration) string {
 	const again = "run the command again, which keeps the streams that are complete"
 	var code natsserver.ErrorIdentifier
@@ -109,7 +107,8 @@ func migrateHint(err error, version string, limit time.Duration) string {
 	case errors.Is(err, nats.ErrNoResponders), code == natsserver.JSNotEnabledForAccountErr:
 		return "name servers that have JetStream for this user's account, with -s URL or --context"
 	case code == natsserver.JSStreamNameExistRestoreFailedErr:
-		return "check that -s or --context names the new servers; if a migration to them has succeeded, nothing is left to do"
+		return "check that -s or --context names the new servers; if a migration to them has succeeded, nothing is left to do; " +
+			"otherwise save what you need from the named streams, delete them, and " + again
 	case code == natsserver.JSStreamReplicasNotSupportedErr:
 		return "the destination is a standalone server: add --replicas 1, or name a cluster"
 	case code == natsserver.JSClusterNoPeersErrF:
@@ -120,8 +119,10 @@ func migrateHint(err error, version string, limit time.Duration) string {
 		return "upgrade the new servers from nats-server " + version + " to 2.15 or later; then " + again
 	case code != 0:
 		return "remove the reason for the servers' refusal; then " + again
+	case errors.Is(err, context.DeadlineExceeded) && limit == 0:
+		return "check that all new servers are running, and read their logs; then " + again
 	case errors.Is(err, context.DeadlineExceeded):
-		return fmt.Sprintf("check that all new servers are running; then %s; for large streams, raise --timeout (now %v)", again, limit)
+		return fmt.Sprintf("check that all new servers are running; then %s; for large streams, omit or raise --timeout (now %v)", again, limit)
 	}
 	return ""
 }
