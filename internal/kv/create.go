@@ -66,6 +66,11 @@ func apiErrorOf(err error) *apiError {
 
 // create creates the bucket. If there is not enough space, it shrinks the history and retries.
 func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
+	check := CaseCheck{Conn: b.nc, Domain: b.cfg.Domain, OS: b.cfg.OS, Logger: b.logger}
+	if err := check.Fabric(ctx, b.cfg.Name); err != nil {
+		return nil, err
+	}
+
 	cfg, least := b.streamConfig(b.cfg.Replicas, time.Now()), int64(minStreamBytes)
 	if b.cfg.Bytes > 0 {
 		cfg.MaxBytes, least = b.cfg.Bytes, 0

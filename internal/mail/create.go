@@ -28,6 +28,10 @@ const MaxBoxes = 100_000
 // create creates a stream. If less storage is available than cfg requests, the stream gets at most half of
 // it, because the bucket has no reservation of its own and needs the rest.
 func (s *Store) create(ctx context.Context, cfg jetstream.StreamConfig) (jetstream.Stream, error) {
+	if err := s.caseCheck.Fabric(ctx, s.cfg.Name); err != nil {
+		return nil, err
+	}
+
 	want := cfg.MaxBytes
 	if cfg.Name == s.mailName() {
 		cfg.MaxConsumers = MaxBoxes

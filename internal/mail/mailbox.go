@@ -61,6 +61,9 @@ func createWithinLimits(cfg jetstream.ConsumerConfig, create func(jetstream.Cons
 // on the AckWait that it found.
 func (s *Store) CreateMailbox(ctx context.Context, b Box) error {
 	err := s.retry(ctx, func(ctx context.Context) error {
+		if err := s.caseCheck.Mailbox(ctx, b.PID, s.Owners); err != nil {
+			return err
+		}
 		err := createWithinLimits(b.config(), func(cfg jetstream.ConsumerConfig) error {
 			_, err := s.js.CreateConsumer(ctx, s.mailName(), cfg)
 			return err
@@ -93,6 +96,9 @@ func (s *Store) Mailbox(ctx context.Context, b Box, create bool) (jetstream.Cons
 				err = s.checkBox(cfg, cons.CachedInfo().Config)
 			}
 			return s.explainDenied("CONSUMER.INFO."+s.mailName()+"."+b.Name(), err)
+		}
+		if err := s.caseCheck.Mailbox(ctx, b.PID, s.Owners); err != nil {
+			return err
 		}
 		err = createWithinLimits(cfg, func(cfg jetstream.ConsumerConfig) (err error) {
 			cons, err = s.js.CreateOrUpdateConsumer(ctx, s.mailName(), cfg)

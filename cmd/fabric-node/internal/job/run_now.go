@@ -107,6 +107,9 @@ type savedCommand struct {
 	Dir   string   `json:"dir"`
 	Label string   `json:"label,omitempty"`
 	Argv  []string `json:"argv"`
+	// File is the exact name of the file. If the disk ignores case, two jobs may share one file,
+	// and must not run each other's commands. Earlier releases left it empty.
+	File string `json:"file,omitempty"`
 }
 
 // savedCommandPath returns the file that holds the savedCommand of the job name.
@@ -124,7 +127,7 @@ func (s *supervisor) saveCommand() {
 		_ = os.Remove(path)
 		return
 	}
-	data, _ := json.Marshal(savedCommand{dir, s.label, s.argv})
+	data, _ := json.Marshal(savedCommand{dir, s.label, s.argv, filepath.Base(path)})
 	if err = cmp.Or(err, dirErr); err == nil {
 		if old, _ := os.ReadFile(path); slices.Equal(old, data) {
 			return
@@ -141,7 +144,9 @@ func (s *supervisor) saveCommand() {
 func loadSavedCommand(a *cli.App, name string, job election.Job) (l savedCommand, err error) {
 	path, err := savedCommandPath(a, name)
 	data, _ := os.ReadFile(path)
-	if err != nil || json.Unmarshal(data, &l) != nil || len(l.Argv) == 0 ||
+	found := err == nil && json.Unmarshal(data, &l) == nil && len(l.Argv) > 0
+	ofOtherJob := l.File != "" && l.File != filepath.Base(path)
+	if !found || ofOtherJob ||
 		!slices.ContainsFunc(job.Runs, func(r election.Run) bool { return r.Command == cmp.Or(l.Label, redactCommand(l.Argv)) }) {
 		return l, &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("%s is started by a crontab, and this user has never run its command on this host", name),
 			Hint: "repeat this as the crontab's user on " + cmp.Or(job.Runs[len(job.Runs)-1].Host, "one of its hosts") + ", or " + runHereHint(a, name)}

@@ -1,0 +1,29 @@
+package job
+
+import (
+	"os"
+	"testing"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+func TestSavedCommandOfAnotherSpellingIsNotRun(t *testing.T) {
+	for _, variable := range []string{"XDG_CACHE_HOME", "HOME", "LocalAppData"} {
+		t.Setenv(variable, t.TempDir())
+	}
+	a := new(cli.App)
+	job := election.Job{Runs: []election.Run{{Command: "nightly"}}}
+	s := supervisor{app: a, name: "Backup", argv: []string{"true"}}
+	s.label = "nightly"
+	s.saveCommand()
+	natstest.Must(loadSavedCommand(a, "Backup", job))(t)
+
+	// A disk that ignores case finds the file under both names.
+	path := func(name string) string { return natstest.Must(savedCommandPath(a, name))(t) }
+	natstest.Check(t, os.Rename(path("Backup"), path("backup")))
+	if got, err := loadSavedCommand(a, "backup", job); err == nil {
+		t.Errorf("the job backup got the command %q of Backup", got.Argv)
+	}
+}
