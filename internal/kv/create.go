@@ -74,7 +74,14 @@ func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 	cfg, least := b.streamConfig(b.cfg.Replicas, time.Now()), int64(minStreamBytes)
 	if b.cfg.Bytes > 0 {
 		cfg.MaxBytes, least = b.cfg.Bytes, 0
+
+		// A single server checks the storage for three replicas before it refuses their number, so
+		// CreateStream would not fall back to the one that fits.
+		if serverHasJetStream(b.nc, b.cfg.Domain) && b.nc.ConnectedClusterName() == "" {
+			cfg.Replicas = cmp.Or(cfg.Replicas, 1)
+		}
 	}
+
 	b.mu.Lock()
 	b.requestedFirstRev = cfg.FirstSeq
 	b.mu.Unlock()
@@ -88,10 +95,15 @@ func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 			return err
 		})
 	})
-	if err != nil {
+	if err == nil {
+		return info, nil
+	}
+
+	// The default number of replicas is only a first attempt, so name it only if it is the cause.
+	if b.cfg.Replicas > 1 || cfg.Replicas > 1 && IsServerOffline(err) {
 		return nil, fmt.Errorf("create bucket %s with %d replicas: %w", b.cfg.Name, cfg.Replicas, err)
 	}
-	return info, nil
+	return nil, fmt.Errorf("create bucket %s: %w", b.cfg.Name, err)
 }
 
 // configure creates or updates a stream, and decodes the reply into info.

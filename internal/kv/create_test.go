@@ -178,3 +178,20 @@ func TestHistoryInTiers(t *testing.T) {
 		}
 	}
 }
+
+// JetStream checks the storage for three replicas before it notices that it is a single server.
+func TestCreateOnASmallSingleServer(t *testing.T) {
+	natstest.RunBubble(t, "full", func(t *testing.T, s *natstest.Server) {
+		nc := s.Connect()
+		natstest.CreateStream(t, natstest.JetStream(t, nc), jetstream.StreamConfig{Name: "ALL", MaxBytes: 1 << 30})
+		err := newHandle(t, nc, autoReplicas).Open(within(t, time.Minute))
+		if err == nil || !strings.Contains(err.Error(), "too little storage") || strings.Contains(err.Error(), "replicas") {
+			t.Errorf("Open = %v, want an error about storage and not about replicas", err)
+		}
+	})
+	t.Run("storage for one replica", func(t *testing.T) {
+		nc := natstest.Start(t, withAccount(t, "max_mem: 64M, max_file: 200M")).Connect(nats.UserInfo("a", "a"))
+		half := func(c *kv.Config) { c.Bytes = 100 << 20 }
+		natstest.Check(t, newHandle(t, nc, autoReplicas, half).Open(within(t, time.Minute)))
+	})
+}
