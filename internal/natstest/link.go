@@ -1,9 +1,10 @@
 package natstest
 
 import (
-	"bytes"
 	"errors"
+	"math"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -28,14 +29,19 @@ type Link struct {
 	dial func() (net.Conn, error)
 	wg   sync.WaitGroup
 
-	mu             sync.Mutex // guards the fields below; never held while blocking
-	up             bool       // bytes to the server flow
-	down           bool       // bytes to the client flow
-	closed         bool
+	mu     sync.Mutex // guards the fields below; never held while blocking
+	up     bool       // bytes to the server flow
+	down   bool       // bytes to the client flow
+	closed bool
+	speed  linkSpeed
+	pipes  map[*pipe]struct{}
+}
+
+// A linkSpeed says how much a link, or one direction of it, slows bytes down.
+type linkSpeed struct {
 	delay          time.Duration
-	rate           int
 	handshakeDelay time.Duration
-	pipes          map[*pipe]struct{}
+	rate           int // bytes a second; 0: no limit
 }
 
 var _ nats.InProcessConnProvider = (*Link)(nil)
@@ -57,9 +63,8 @@ func (l *Link) InProcessConn() (net.Conn, error) {
 		return nil, err
 	}
 	client, end := net.Pipe()
-	p := &pipe{client: end, server: srv, up: newQueue("PING\r\n"), down: newQueue("PONG\r\n")}
-	p.down.delay, p.down.rate, p.up.rate = l.delay, l.rate, l.rate
-	p.down.handshakeDelay = l.handshakeDelay
+	p := &pipe{client: end, server: srv, up: newQueue(), down: newQueue()}
+	p.setSpeed(l.speed)
 	l.pipes[p] = struct{}{}
 	l.wg.Go(func() {
 		p.run()
@@ -67,7 +72,23 @@ func (l *Link) InProcessConn() (net.Conn, error) {
 		defer l.mu.Unlock()
 		delete(l.pipes, p)
 	})
-	return client, nil
+	return clientConn{client, p}, nil
+}
+
+// A clientConn is the client's end of a pipe.
+type clientConn struct {
+	net.Conn
+	pipe *pipe
+}
+
+// SetDeadline also notices the end of the handshake, at which nats.go removes its deadline. The
+// bytes do not show that end if they are encrypted.
+func (c clientConn) SetDeadline(t time.Time) error {
+	if t.IsZero() {
+		c.pipe.up.endHandshake()
+		c.pipe.down.endHandshake()
+	}
+	return c.Conn.SetDeadline(t)
 }
 
 // Cut stops all bytes in both directions. Only missing pings reveal it.
@@ -80,28 +101,27 @@ func (l *Link) CutReplies() { l.set(true, false) }
 // Heal lets bytes flow again, beginning with those that were held back. It accepts new connections.
 func (l *Link) Heal() { l.set(true, true) }
 
-// Delay delays what the server sends on new connections by d, so that a round trip takes d. The
-// delay begins after the handshake.
-func (l *Link) Delay(d time.Duration) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.delay = d
-}
+// Delay delays each byte that the server sends from now on by d, so that a round trip takes d. It
+// applies to open and new connections, but not to their handshakes.
+func (l *Link) Delay(d time.Duration) { l.changeSpeed(func(s *linkSpeed) { s.delay = d }) }
 
 // DelayHandshake delays each of the server's two messages in a handshake by d. Nothing may use a
 // connection while it reconnects with this delay, because waiting for its lock stops fake time.
 func (l *Link) DelayHandshake(d time.Duration) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.handshakeDelay = d
+	l.changeSpeed(func(s *linkSpeed) { s.handshakeDelay = d })
 }
 
-// Rate limits each direction of new connections to that many bytes a second, after the handshake.
-// The link buffers the rest without limit.
-func (l *Link) Rate(bytes int) {
+// Rate limits each direction of open and new connections to that many bytes a second, except in
+// their handshakes. The link buffers the rest without limit.
+func (l *Link) Rate(bytes int) { l.changeSpeed(func(s *linkSpeed) { s.rate = bytes }) }
+
+func (l *Link) changeSpeed(change func(*linkSpeed)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.rate = bytes
+	change(&l.speed)
+	for p := range l.pipes {
+		p.setSpeed(l.speed)
+	}
 }
 
 // Kill closes all connections, and discards the bytes in transit. New connections are accepted unless the
@@ -166,6 +186,12 @@ func (p *pipe) set(up, down bool) bool {
 	return p.down.hold(!down) || down
 }
 
+// setSpeed limits the rate of both directions, and puts the whole delay on the way to the client.
+func (p *pipe) setSpeed(speed linkSpeed) {
+	p.up.setSpeed(linkSpeed{rate: speed.rate})
+	p.down.setSpeed(speed)
+}
+
 // kill closes both sides and discards the bytes in transit.
 func (p *pipe) kill() {
 	p.up.kill()
@@ -176,24 +202,17 @@ func (p *pipe) kill() {
 
 // A queue buffers one direction of a pipe.
 type queue struct {
-	delay time.Duration
-	rate  int // bytes a second; 0: no limit
-
-	handshakeDelay time.Duration
-	handshakeEnd   []byte // the last message of the handshake in this direction
-
 	mu            sync.Mutex // guards the fields below
-	cond          *sync.Cond // signalled when any of them changes
-	buf           []byte
+	cond          *sync.Cond // signalled when chunks, held or dead change
+	chunks        []chunk    // an empty one stands for the end of the connection
+	speed         linkSpeed
 	held          bool // nothing leaves
-	eof           bool // nothing more will come
 	dead          bool // no byte leaves any more
-	handshakeDone bool // handshakeEnd has left
-	head          []byte
+	handshakeDone bool
 }
 
-func newQueue(handshakeEnd string) *queue {
-	q := &queue{handshakeEnd: []byte(handshakeEnd)}
+func newQueue() *queue {
+	q := &queue{}
 	q.cond = sync.NewCond(&q.mu)
 	return q
 }
@@ -203,31 +222,40 @@ func (q *queue) fill(from net.Conn) {
 	buf := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buf)
-		q.mu.Lock()
-		if !q.dead {
-			q.buf = append(q.buf, buf[:n]...)
+		if n > 0 {
+			q.add(slices.Clone(buf[:n]))
 		}
-		q.eof = err != nil
-		q.cond.Broadcast()
-		q.mu.Unlock()
 		if err != nil {
+			q.add(nil)
 			return
 		}
 	}
+}
+
+func (q *queue) add(b []byte) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.dead {
+		return
+	}
+
+	delay := q.speed.delay
+	if !q.handshakeDone {
+		delay = q.speed.handshakeDelay
+	}
+	q.chunks = append(q.chunks, chunk{b, time.Now().Add(delay)})
+	q.cond.Broadcast()
 }
 
 // drain writes bytes to a connection, and closes it when no more will come.
 func (q *queue) drain(to net.Conn) {
 	defer to.Close()
 	for {
-		delay, rate := q.limits()
-		b := q.take(delay, rate)
-		if b == nil {
+		b, transferTime := q.take()
+		if len(b) == 0 {
 			return
 		}
-		if rate > 0 {
-			time.Sleep(time.Duration(len(b)) * time.Second / time.Duration(rate))
-		}
+		time.Sleep(transferTime)
 		if _, err := to.Write(b); err != nil {
 			q.kill()
 			return
@@ -235,50 +263,67 @@ func (q *queue) drain(to net.Conn) {
 	}
 }
 
-// limits returns the delay and the rate that apply to the next bytes.
-func (q *queue) limits() (delay time.Duration, rate int) {
+// take waits for bytes that are due, and returns them with the time that they need at the queue's
+// rate. It returns no bytes if no more will come.
+func (q *queue) take() (b []byte, transferTime time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if !q.handshakeDone {
-		return q.handshakeDelay, 0
+	q.awaitDue()
+
+	rate := q.speed.rate
+	if rate == 0 || !q.handshakeDone {
+		return q.removeDue(math.MaxInt), 0
 	}
-	return q.delay, q.rate
+	b = q.removeDue(max(rate/100, 1))
+	return b, time.Duration(len(b)) * time.Second / time.Duration(rate)
 }
 
-// take waits for bytes that may be forwarded, and returns them. It returns nil if no more will come.
-func (q *queue) take(delay time.Duration, rate int) []byte {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.wait()
-	if delay > 0 && !q.dead {
+// awaitDue returns when the first chunk may leave, or the queue is dead. The caller holds q.mu.
+func (q *queue) awaitDue() {
+	for !q.dead {
+		if q.held || len(q.chunks) == 0 {
+			q.cond.Wait()
+			continue
+		}
+		wait := time.Until(q.chunks[0].due)
+		if wait <= 0 {
+			return
+		}
 		q.mu.Unlock()
-		time.Sleep(delay) // bytes that come in the meantime leave at the same time
+		time.Sleep(wait)
 		q.mu.Lock()
-		q.wait()
 	}
-	if q.dead || len(q.buf) == 0 {
-		return nil
-	}
-	b := q.buf
-	q.buf = nil
-	if most := max(rate/100, 1); rate > 0 && len(b) > most {
-		b, q.buf = b[:most], b[most:]
-	}
-	if !q.handshakeDone {
-		q.head = append(q.head, b...)
-		q.handshakeDone = bytes.Contains(q.head, q.handshakeEnd)
-		if q.handshakeDone {
-			q.head = nil
+}
+
+// removeDue removes up to limit bytes that are due, and returns them. The caller holds q.mu.
+func (q *queue) removeDue(limit int) (b []byte) {
+	for len(q.chunks) > 0 && len(b) < limit {
+		next := &q.chunks[0]
+		if len(next.b) == 0 || next.due.After(time.Now()) {
+			break
+		}
+
+		n := min(len(next.b), limit-len(b))
+		b = append(b, next.b[:n]...)
+		next.b = next.b[n:]
+		if len(next.b) == 0 {
+			next.b = nil // so that the array of chunks does not keep the bytes alive
+			q.chunks = q.chunks[1:]
 		}
 	}
 	return b
 }
 
-// wait returns when bytes may be forwarded, or when no more will be. The caller holds q.mu.
-func (q *queue) wait() {
-	for !q.dead && (q.held || len(q.buf) == 0 && !q.eof) {
-		q.cond.Wait()
-	}
+func (q *queue) setSpeed(speed linkSpeed) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.speed = speed
+}
+
+func (q *queue) endHandshake() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.handshakeDone = true
 }
 
 // hold stops or releases the queue. It reports whether the handshake is complete.
@@ -295,6 +340,6 @@ func (q *queue) kill() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.dead = true
-	q.buf = nil
+	q.chunks = nil
 	q.cond.Broadcast()
 }
