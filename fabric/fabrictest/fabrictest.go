@@ -44,7 +44,7 @@ const (
 // A test that calls FakeTime must not run in parallel with other tests that use NATS.
 func FakeTime(t *testing.T, test func(t *testing.T)) {
 	t.Helper()
-	natstest.FakeTime(t, test)
+	natstest.FakeTimeWithoutWatchdog(t, test)
 }
 
 // A Fabric is a NATS server with JetStream and the nodes that use it, for one test.

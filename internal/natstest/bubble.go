@@ -43,7 +43,17 @@ func BubbleAt(t *testing.T, at time.Time, dir string, f func(t *testing.T, s *Se
 // timers of a bubble one context of the detector, and two timers that fire on two processors at the same
 // time corrupt it (https://go.dev/issue/78156). FakeTime also keeps the timers in nats.go's pools from
 // passing from one bubble to another.
+//
+// If f hangs, a watchdog ends the process with the stacks of all goroutines.
 func FakeTime(t *testing.T, f func(t *testing.T)) {
+	t.Helper()
+	stop := watchdog{interval: watchdogInterval, cpuLimit: bubbleCPULimit()}.start(t.Name())
+	defer stop()
+	FakeTimeWithoutWatchdog(t, f)
+}
+
+// FakeTimeWithoutWatchdog is [FakeTime] for the tests of users, to which our limits do not apply.
+func FakeTimeWithoutWatchdog(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	// The server has one ticker per process for access times, which must not start in a bubble.
 	ats.Register()
