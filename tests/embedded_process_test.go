@@ -42,7 +42,7 @@ func withEmbeddedServers(t *testing.T, setup natstest.Setup) (_ natstest.Setup, 
 }
 
 // runEmbeddedServer runs a server until a signal stops it. text holds the paths of natstest's
-// configuration file, from which it takes the addresses and the store, and of the credentials.
+// configuration file, from which it takes the addresses, TLS and the store, and of the credentials.
 func runEmbeddedServer(text string) error {
 	confPath, credentials, _ := strings.Cut(text, "|")
 	conf, err := server.ProcessConfigFile(confPath)
@@ -62,6 +62,8 @@ func runEmbeddedServer(text string) error {
 			o.Cluster.NoAdvertise = conf.Cluster.NoAdvertise
 			o.JetStreamMaxStore = conf.JetStreamMaxStore
 			o.SyncAlways = conf.SyncAlways
+			o.TLSConfig = conf.TLSConfig
+			o.AllowNonTLS = conf.AllowNonTLS
 		},
 	}
 	for _, route := range conf.Routes {

@@ -30,19 +30,20 @@ const (
 // If the sender resets such a connection, the held bytes are lost. A Proxy sees bytes rather than packets,
 // so it imitates packet loss by the delay of a TCP retransmission.
 type Proxy struct {
-	target string
-	l      net.Listener
-	wg     sync.WaitGroup
+	targets []string
+	l       net.Listener
+	wg      sync.WaitGroup
 
-	mu    sync.Mutex // guards the fields below
-	cond  *sync.Cond // signalled when any of them changes
-	rng   *rand.Rand
-	held  [2]bool
-	delay time.Duration
-	rate  int     // bytes a second in each direction of a connection; 0: no limit
-	loss  float64 // probability, of each piece
-	conns map[*net.TCPConn]struct{}
-	done  bool
+	mu      sync.Mutex // guards the fields below
+	cond    *sync.Cond // signalled when any of them changes
+	rng     *rand.Rand
+	held    [2]bool
+	severed bool
+	delay   time.Duration
+	rate    int     // bytes a second in each direction of a connection; 0: no limit
+	loss    float64 // probability, of each piece
+	conns   map[*net.TCPConn]struct{}
+	done    bool
 }
 
 // The directions of a [Proxy].
@@ -55,11 +56,18 @@ const (
 // HOST:PORT, until the test ends. The seed decides what is lost.
 func NewProxy(t testing.TB, target string, seed uint64) *Proxy {
 	t.Helper()
+	return NewLoadBalancer(t, []string{target}, seed)
+}
+
+// NewLoadBalancer is [NewProxy] with a random one of the targets for each connection. It has no
+// health checks, so it also picks a target that is down or frozen.
+func NewLoadBalancer(t testing.TB, targets []string, seed uint64) *Proxy {
+	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatalf("natstest: proxy: %v", err)
 	}
-	p := &Proxy{target: target, l: l, rng: rand.New(rand.NewPCG(seed, 1)), conns: map[*net.TCPConn]struct{}{}}
+	p := &Proxy{targets: targets, l: l, rng: rand.New(rand.NewPCG(seed, 1)), conns: map[*net.TCPConn]struct{}{}}
 	p.cond = sync.NewCond(&p.mu)
 	p.wg.Go(p.accept)
 	t.Cleanup(p.close)
@@ -85,9 +93,20 @@ func (p *Proxy) Rate(bytes int) { p.set(func() { p.rate = bytes }) }
 // Lose delays each chunk with this probability, as if it had been lost and retransmitted.
 func (p *Proxy) Lose(probability float64) { p.set(func() { p.loss = probability }) }
 
-// Heal ends Cut, CutOneWay, Delay and Lose. It delivers the bytes that were held back.
+// Sever resets all connections, and each new one until Heal.
+func (p *Proxy) Sever() {
+	p.set(func() { p.severed = true })
+	p.Reset()
+}
+
+// Heal ends Cut, CutOneWay, Sever, Delay and Lose. It delivers the bytes that were held back.
 func (p *Proxy) Heal() {
-	p.set(func() { p.held, p.delay, p.loss = [2]bool{}, 0, 0 })
+	p.set(func() {
+		p.held = [2]bool{}
+		p.severed = false
+		p.delay = 0
+		p.loss = 0
+	})
 }
 
 // Reset breaks all connections with a TCP reset. The bytes in transit are lost.
@@ -124,10 +143,16 @@ func (p *Proxy) accept() {
 	}
 }
 
+func (p *Proxy) pickTarget() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.targets[p.rng.IntN(len(p.targets))]
+}
+
 // serve passes one connection on until either side ends it.
 func (p *Proxy) serve(client *net.TCPConn) {
 	defer client.Close()
-	s, err := net.DialTimeout("tcp", p.target, readyTimeout)
+	s, err := net.DialTimeout("tcp", p.pickTarget(), readyTimeout)
 	if err != nil {
 		client.SetLinger(0)
 		return
@@ -135,14 +160,17 @@ func (p *Proxy) serve(client *net.TCPConn) {
 	server := s.(*net.TCPConn)
 	defer server.Close()
 	p.mu.Lock()
-	done := p.done
+	refused := p.done || p.severed
 	if p.rate > 0 { // otherwise the system would hold back some MB
 		client.SetReadBuffer(throttledReadBuffer)
 		server.SetReadBuffer(throttledReadBuffer)
 	}
-	p.conns[client], p.conns[server] = struct{}{}, struct{}{}
+	if !refused {
+		p.conns[client], p.conns[server] = struct{}{}, struct{}{}
+	}
 	p.mu.Unlock()
-	if done {
+	if refused {
+		client.SetLinger(0)
 		return
 	}
 	var wg sync.WaitGroup

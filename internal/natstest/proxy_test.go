@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go"
 )
 
 // echo starts a server that sends back what it gets.
@@ -99,5 +101,31 @@ func TestProxyRate(t *testing.T) {
 	Must(io.ReadFull(c, make([]byte, size)))(t)
 	if took := time.Since(began); took < 400*time.Millisecond || took > 5*time.Second {
 		t.Errorf("%d bytes at %d a second took %v", size, rate, took)
+	}
+}
+
+func TestLoadBalancer(t *testing.T) {
+	servers := []*Server{Start(t), Start(t)}
+	var targets []string
+	for _, s := range servers {
+		targets = append(targets, strings.TrimPrefix(s.URL(), "nats://"))
+	}
+	p := NewLoadBalancer(t, targets, 1)
+
+	open := Dial(t, p.Addr(), nats.NoReconnect())
+	p.Sever()
+	waitStatus(t, open, nats.CLOSED)
+	if nc, err := nats.Connect(p.Addr()); err == nil {
+		nc.Close()
+		t.Error("connected through a severed proxy, want an error")
+	}
+
+	p.Heal()
+	reached := map[string]bool{}
+	for range 10 {
+		reached[Dial(t, p.Addr()).ConnectedServerId()] = true
+	}
+	if len(reached) != len(servers) {
+		t.Errorf("10 connections reached %d servers, want %d", len(reached), len(servers))
 	}
 }
