@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
@@ -45,13 +44,13 @@ func replicaMayHaveVanished(before, view *roster.View) bool {
 	}
 
 	abandonedAnother := func(old, m *roster.Member) bool {
-		return lease.AbandonedConnsIn(m.More) > lease.AbandonedConnsIn(old.More)
+		return m.Report.AbandonedConns > old.Report.AbandonedConns
 	}
 	for step := range roster.Steps(before, view, abandonedAnother) {
-		switch more := step.Member.More; {
+		switch report := step.Member.Report; {
 		case step.Kind == roster.Changed,
-			step.Kind == roster.Joined && lease.AbandonedConnsIn(more) > 0,
-			step.Kind == roster.Departed && failedSilently(step.Departure) && !lease.NoServicesIn(more):
+			step.Kind == roster.Joined && report.AbandonedConns > 0,
+			step.Kind == roster.Departed && failedSilently(step.Departure) && !report.NoServices:
 			return true
 		}
 	}

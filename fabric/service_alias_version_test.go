@@ -5,6 +5,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/roster"
 	"github.com/natsfabric/natsfabric/internal/wire"
@@ -44,7 +45,7 @@ func TestReplicaMayHaveVanished(t *testing.T) {
 		"the same, after a skipped view":      {noServices, expired, 2, true},
 		"replica that leaves":                 {"", roster.Departure{PID: "x", Inc: 3}, 2, false},
 	} {
-		before := &roster.View{Epoch: 5, Members: []*roster.Member{{PID: "x", Inc: 3, More: []byte(row.more)}}}
+		before := &roster.View{Epoch: 5, Members: []*roster.Member{{PID: "x", Inc: 3, Report: lease.ParseReport([]byte(row.more))}}}
 		after := &roster.View{Epoch: 5 + row.epochs, Gone: []roster.Departure{row.gone}}
 		if got := replicaMayHaveVanished(before, after); got != row.want {
 			t.Errorf("%s: got %v, want %v", name, got, row.want)
@@ -56,7 +57,7 @@ func TestGoldenMessagingOfLevel6(t *testing.T) {
 	g := natstest.OpenGolden(t, "level6/messaging.txt")
 	s := wire.NewSubjects("c1", "test", "a")
 	version := aliasVersionOf(&roster.View{
-		Members: []*roster.Member{{PID: "a", Inc: 7, Level: 6, More: []byte(`{"abandoned_conns":2}`)}, {PID: "b", Inc: 8, Level: 6}},
+		Members: []*roster.Member{{PID: "a", Inc: 7, Level: 6, Report: lease.ParseReport([]byte(`{"abandoned_conns":2}`))}, {PID: "b", Inc: 8, Level: 6}},
 		Gone:    []roster.Departure{{PID: "w", Inc: 5, Failed: true}, {PID: "x", Inc: 3, Failed: true}, {PID: "y", Inc: 4}},
 	})
 	for want, subject := range map[string][]byte{

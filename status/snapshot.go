@@ -232,7 +232,7 @@ func memberOf(m *roster.Member) Member {
 	return Member{
 		PID: fabric.PID(m.PID), Incarnation: m.Inc, Host: m.Host, State: Up, Since: m.Since.UTC(), Meta: meta, Zone: meta["zone"],
 		Level: level.Of(m.Level), NoInbox: m.NoInbox, Leads: []string{}, Holds: []Holding{},
-		Failure: failureOf(m.PID, lease.FailureIn(m.More)),
+		Failure: failureOf(m.PID, m.Report.Failure),
 	}
 }
 

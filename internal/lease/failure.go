@@ -42,35 +42,5 @@ func truncateText(text string, limit int) string {
 	return strings.ToValidUTF8(text[:min(len(text), limit)], "")
 }
 
-// moreFields is the content of SessionRecord.More.
-type moreFields struct {
-	Failure        *Failure `json:"failure,omitempty"`
-	AbandonedConns uint64   `json:"abandoned_conns,omitempty"` // see Session.ReportAbandonedConn
-	NoServices     bool     `json:"no_services,omitempty"`     // see Session.ReportServing
-}
-
 // FailureIn returns the failure in the field More of a session or of a member in a view, or nil.
-func FailureIn(more json.RawMessage) *Failure {
-	var fields moreFields
-	if len(more) == 0 || json.Unmarshal(more, &fields) != nil {
-		return nil
-	}
-	return fields.Failure
-}
-
-// encodeMore returns SessionRecord.More. It shortens the text of the failure to fit, because
-// readers refuse a session with a longer field.
-func encodeMore(fields moreFields) json.RawMessage {
-	if fields == (moreFields{}) {
-		return nil
-	}
-
-	f := fields.Failure
-	for {
-		more := encode(fields)
-		if len(more) <= maxMore || f == nil || f.Text == "" {
-			return more
-		}
-		f.Text = truncateText(f.Text, len(f.Text)-1)
-	}
-}
+func FailureIn(more json.RawMessage) *Failure { return ParseReport(more).Failure }

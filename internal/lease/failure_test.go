@@ -31,9 +31,9 @@ func TestGoldenFailures(t *testing.T) {
 	check("program", pid.Failure, err, f)
 
 	f, key = Failure{Text: "exit code 1", Group: "crawl"}, bucketkey.Session("a")
-	stored = g.JSON("worker", encode(SessionRecord{Key: key, PID: "a", Inc: 7, Since: since, LeaseMS: 5000, N: 3, More: encodeMore(moreFields{Failure: &f})}))
+	stored = g.JSON("worker", encode(SessionRecord{Key: key, PID: "a", Inc: 7, Since: since, LeaseMS: 5000, N: 3, More: encodeMore(Report{Failure: &f})}))
 	session, err := ParseSession(kv.Entry{Key: key, Value: stored})
-	check("worker", FailureIn(session.More), err, f)
+	check("worker", ParseReport(session.More).Failure, err, f)
 }
 
 // Whatever the text of an error, the session stays within the limits that readers check.
@@ -42,8 +42,8 @@ func FuzzEncodeMore(f *testing.F) {
 	f.Add(strings.Repeat("\x00<é\xff", 200))
 	f.Fuzz(func(t *testing.T, text string) {
 		text = truncateText(text, maxFailureText)
-		more := encodeMore(moreFields{Failure: &Failure{Text: text, Group: strings.Repeat("g", 64)}, AbandonedConns: 1000, NoServices: true})
-		if got := FailureIn(more); len(more) > maxMore || got == nil || !strings.HasPrefix(text, got.Text) {
+		more := encodeMore(Report{Failure: &Failure{Text: text, Group: strings.Repeat("g", 64)}, AbandonedConns: 1000, NoServices: true})
+		if got := ParseReport(more).Failure; len(more) > maxMore || got == nil || !strings.HasPrefix(text, got.Text) {
 			t.Errorf("%q is stored in %d bytes and read as %+v, want a prefix in at most %d", text, len(more), got, maxMore)
 		}
 	})

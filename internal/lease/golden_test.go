@@ -73,7 +73,7 @@ func TestGoldenLevel6Claims(t *testing.T) {
 // TestGoldenSessionWithoutServices checks the field that release 0.7.0 has added to sessions.
 func TestGoldenSessionWithoutServices(t *testing.T) {
 	g := natstest.OpenGolden(t, "level6/services.txt")
-	if stored := g.JSON("no-services", encode(moreFields{NoServices: true})); !NoServicesIn(stored) {
-		t.Errorf("NoServicesIn(%s) = false, want true", stored)
+	if stored := g.JSON("no-services", encode(Report{NoServices: true})); !ParseReport(stored).NoServices {
+		t.Errorf("NoServices of %s = false, want true", stored)
 	}
 }

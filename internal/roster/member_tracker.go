@@ -267,6 +267,7 @@ func (t *memberTracker) applySessions(entries []kv.Entry) (changed bool) {
 		}
 		m := &Member{PID: r.PID, Inc: r.Inc, Host: r.Host, Since: r.Since, Meta: r.Meta, NoInbox: r.NoInbox, OwnOnly: r.OwnOnly, Level: r.Level, More: r.More}
 		if !p.member.equal(m) {
+			m.Report = lease.ParseReport(m.More)
 			t.setMember(p, m)
 			changed = true
 		}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 	"unsafe"
+
+	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
 // An announcement goes to every follower, and may list a thousand members. JSON would cost each follower
@@ -149,16 +151,32 @@ func decodeAnnouncement(data []byte) (a announcement, err error) {
 		}
 	}
 	if !r.bad && len(r.data) > 0 { // level 2 has added this; bytes after it belong to a later level
-		for _, m := range a.Set {
-			if more := json.RawMessage(r.string()); len(more) > 0 {
-				m.More, r.bad = more, r.bad || !json.Valid(more) // invalid JSON could not be written into a view
-			}
-		}
+		r.readReports(a.Set)
 	}
 	if r.bad || a.PID == "" {
 		return announcement{}, errWire
 	}
 	return a, nil
+}
+
+// readReports reads the field More of each member, and parses it. Most members report the same, so
+// one that repeats the previous report shares its bytes and its result.
+func (r *wireReader) readReports(members []*Member) {
+	var more json.RawMessage
+	var report lease.Report
+	for _, m := range members {
+		text := r.string()
+		if text == "" {
+			continue
+		}
+		if text != string(more) {
+			more = json.RawMessage(text)
+			report = lease.ParseReport(more)
+			r.bad = r.bad || !json.Valid(more) // invalid JSON could not be written into a view
+		}
+		m.More = more
+		m.Report = report
+	}
 }
 
 func (r *wireReader) ask() (a Request) {

@@ -1,0 +1,53 @@
+package lease
+
+import "encoding/json"
+
+// A Report is what a process tells the other members about itself. It is the content of
+// SessionRecord.More, which the coordinator copies into the view.
+type Report struct {
+	Failure        *Failure `json:"failure,omitempty"`
+	AbandonedConns uint64   `json:"abandoned_conns,omitempty"` // see Session.ReportAbandonedConn
+	// NoServices says that the process has never served a service. Release 0.6.0 and earlier never
+	// say so.
+	NoServices bool `json:"no_services,omitempty"`
+}
+
+// ParseReport parses the field More of a session. It returns the zero Report if that is absent or
+// malformed. The members of a view have theirs parsed already.
+func ParseReport(more json.RawMessage) Report {
+	var r Report
+	if len(more) == 0 || json.Unmarshal(more, &r) != nil {
+		return Report{}
+	}
+	return r
+}
+
+// encodeMore returns SessionRecord.More. It shortens the text of the failure to fit, because
+// readers refuse a session with a longer field.
+func encodeMore(fields Report) json.RawMessage {
+	if fields == (Report{}) {
+		return nil
+	}
+
+	f := fields.Failure
+	for {
+		more := encode(fields)
+		if len(more) <= maxMore || f == nil || f.Text == "" {
+			return more
+		}
+		f.Text = truncateText(f.Text, len(f.Text)-1)
+	}
+}
+
+// ReportAbandonedConn counts a connection that this process has replaced, and whose subscriptions
+// the server may still have. The next renewal stores the count, and the view then shows it.
+func (s *Session) ReportAbandonedConn() { s.abandoned.Add(1) }
+
+// ReportServing notes that this process subscribes to a service. Until then, its session says that
+// it has none, so that callers need not avoid its subscriptions if it fails. That is never said
+// again, because the server may keep a subscription that the process has ended.
+func (s *Session) ReportServing() {
+	if !s.served.Swap(true) {
+		s.RenewNow()
+	}
+}
