@@ -74,6 +74,7 @@ func (d *doctor) checkRecords(ctx context.Context) {
 	d.addPerfData("members", len(living))
 	d.checkMembers(living, len(claims))
 	d.checkReleases(speaks, living)
+	d.adviseLease(ctx, living)
 }
 
 // WholeRecord is the largest record that a file system writes atomically.
