@@ -152,12 +152,12 @@ func (b *historyBuilder) emitMissedFailure(name string, last, r lease.ClaimRecor
 // emitFailingWork emits an event for each member whose work in a group has begun to fail since the view before.
 func (b *historyBuilder) emitFailingWork(before, v *roster.View, at time.Time) {
 	for _, m := range v.Members {
-		x := failureOf(m.PID, lease.FailureIn(m.More))
+		x := failureOf(m.PID, m.Report.Failure)
 		if x == nil || x.Group == "" { // emitProgramFailure reports each failure of a program
 			continue
 		}
 		old, _ := before.Find(m.PID)
-		if known := lease.FailureIn(old.More); known == nil || printable(known.Group) != x.Group {
+		if known := old.Report.Failure; known == nil || printable(known.Group) != x.Group {
 			b.emit(Event{Type: WorkFailed, Time: at, PID: x.PID, Incarnation: m.Inc, Name: x.Group, Reason: x.Text, Text: x.subject() + " keeps failing: " + x.Text})
 		}
 	}

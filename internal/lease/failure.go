@@ -2,7 +2,6 @@ package lease
 
 import (
 	"cmp"
-	"encoding/json"
 	"strings"
 	"time"
 )
@@ -41,6 +40,3 @@ func failureText(err error) string {
 func truncateText(text string, limit int) string {
 	return strings.ToValidUTF8(text[:min(len(text), limit)], "")
 }
-
-// FailureIn returns the failure in the field More of a session or of a member in a view, or nil.
-func FailureIn(more json.RawMessage) *Failure { return ParseReport(more).Failure }
