@@ -7,6 +7,7 @@ package embedded
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -78,7 +79,7 @@ func forwardSnapshot(ctx context.Context, source *snapshotReader, to *nats.Conn,
 	for size := int64(minRestoreChunk); ; {
 		chunk.Reset()
 		n, err := io.Copy(encoder, io.LimitReader(decoder, size))
-		if err := errors.Join(err, encoder.Flush(), source.keepAlive()); err != nil {
+		if err := cmp.Or(err, encoder.Flush(), source.keepAlive()); err != nil {
 			return fmt.Errorf("snapshot: %w", err)
 		}
 		if n == 0 {
@@ -101,7 +102,8 @@ func forwardSnapshot(ctx context.Context, source *snapshotReader, to *nats.Conn,
 		}
 	}
 
-	// The server replies to the end only when it has indexed the stream, which may outlast chunkTimeout.
+	// The server replies to the end only when it has indexed the stream, which may outlast
+	// chunkTimeout.
 	if err := requestAPI(ctx, to, subject, []byte{}, nil); err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}

@@ -19,7 +19,8 @@ func checkServerVersion(version string) error {
 	return fmt.Errorf("this program is built with nats-server %s, and this release of natsfabric knows only %s.x", version, testedServerMinor)
 }
 
-// checkMemberFormats refuses to parse or edit the files of a member's store with an untested version.
+// checkMemberFormats refuses to parse or edit the files of a member's store with an untested
+// version.
 func checkMemberFormats(version string) error {
 	if err := checkServerVersion(version); err != nil {
 		return fmt.Errorf("%w: cannot read the store of a cluster member: %w; update natsfabric", ErrStore, err)

@@ -19,6 +19,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cmdtest"
 	"github.com/natsfabric/natsfabric/embedded"
+	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -49,7 +50,7 @@ func TestStartHints(t *testing.T) {
 		{embedded.Config{StoreDir: member}, "add the --routes"},
 		{
 			embedded.Config{StoreDir: standalone, Listen: routes[0], Routes: routes, Credentials: secrets.Server},
-			"fabric-node server migrate --from '" + standalone + "' --context " + secrets.Client,
+			"fabric-node server migrate --from " + advice.Quote(standalone) + " --context " + advice.Quote(secrets.Client),
 		},
 	} {
 		if tt.cfg.Listen == taken && !natstest.CanCluster {
