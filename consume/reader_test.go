@@ -95,3 +95,30 @@ func TestParseDelivery(t *testing.T) {
 		}
 	}
 }
+
+// A stopping server ends its consumers first, and does not reply to the requests for new ones.
+func TestReaderRetriesRequestsOfALostConnection(t *testing.T) {
+	for _, request := range []string{"STREAM.INFO.ORDERS", "CONSUMER.CREATE.ORDERS.>"} {
+		t.Run(request, func(t *testing.T) {
+			withFixture(t, func(t *testing.T, b *fixture) {
+				a := b.join("a", Config{}, nil)
+				b.publish(10, 7)
+				b.await(10)
+
+				var lost atomic.Int32
+				stop := b.s.Intercept("$JS.API."+request, func([]byte) []byte { lost.Add(1); return nil })
+				a.link.Kill()
+				time.Sleep(time.Second)
+				stop()
+				a.link.Kill()
+
+				began := time.Now()
+				b.publish(10, 7)
+				b.await(20)
+				if took := time.Since(began); lost.Load() == 0 || took > 2*time.Second {
+					t.Errorf("%d requests got lost, and the messages came after %v, want some and at most 2s", lost.Load(), took)
+				}
+			})
+		})
+	}
+}
