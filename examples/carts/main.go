@@ -1,5 +1,6 @@
 // Command carts keeps shopping carts in the memory of the processes that run it. Each cart is in one of
-// them, and moves with its content when processes start and stop.
+// them, and moves when processes start and stop. Each change is stored before it is confirmed, so
+// neither a crash nor an outage of NATS loses it.
 //
 //	go run ./examples/carts a
 //	go run ./examples/carts b
@@ -54,30 +55,34 @@ func main() {
 		}
 	}()
 	<-ctx.Done()
-	if err := s.node.Leave(ctx); err != nil {
+	if err := s.node.Drain(ctx); err != nil { // lets the running requests store their carts
 		log.Fatal(err)
 	}
 }
 
 // A shop is one process and the carts that it has.
 type shop struct {
-	node  *fabric.Node
-	group *balance.Group
+	node       *fabric.Node
+	group      *balance.Group
+	partitions []partition
+}
 
-	mu    sync.Mutex
-	carts map[int]map[string][]string // the carts, by partition and customer
+// A partition caches the carts that are stored in one value.
+type partition struct {
+	mu    sync.Mutex          // held during a request, so that the writes keep their order
+	carts map[string][]string // by customer; nil until they are loaded
 }
 
 func open(ctx context.Context, cfg fabric.Config, partitions int) (*shop, error) {
-	s := &shop{carts: map[int]map[string][]string{}}
+	s := &shop{partitions: make([]partition, partitions)}
 	var err error
 	if s.node, err = fabric.Join(ctx, cfg); err != nil {
 		return nil, err
 	}
 	s.group, err = balance.Join(ctx, s.node, balance.Config{
 		Group: "carts", Partitions: partitions, FixedPartitions: true,
-		Mode: balance.StrictIndex, OnRevoke: s.save, OnAssign: s.load,
-		OnRequest: s.handle, // in order for one cart, and in parallel for different carts
+		Mode: balance.StrictIndex, OnRevoke: s.forget,
+		OnRequest: s.handle, // in order for one cart, and in parallel for different partitions
 		NotReady:  true,     // get no partitions before s.group is set
 	})
 	if err == nil {
@@ -103,61 +108,61 @@ func (s *shop) checkCount(ctx context.Context, partitions int) error {
 
 func key(partition int) string { return fmt.Sprint("carts-", partition) }
 
-// save stores the carts of partitions that are about to move. Other processes get the partitions only after
-// save has returned. To survive a crash as well, also call Put periodically.
-func (s *shop) save(ctx context.Context, partitions []int) {
-	for _, p := range partitions {
-		s.mu.Lock()
-		carts := s.carts[p]
-		delete(s.carts, p)
-		s.mu.Unlock()
-		if len(carts) == 0 {
-			continue
-		}
-		data, err := json.Marshal(carts)
-		if err == nil {
-			err = s.group.Put(ctx, p, key(p), data)
-		}
-		if err != nil {
-			log.Printf("the carts of partition %d are as they were saved last: %v", p, err)
-		}
+// forget drops the carts of partitions that move, because their next owner may change them. It
+// could not store them: after a lost lease, this process may no longer write.
+func (s *shop) forget(_ context.Context, partitions []int) {
+	for _, i := range partitions {
+		p := &s.partitions[i]
+		p.mu.Lock()
+		p.carts = nil
+		p.mu.Unlock()
 	}
 }
 
-// load restores the carts that the previous owner has saved.
-func (s *shop) load(ctx context.Context, partitions []int) {
-	count := strconv.Itoa(s.group.Partitions().Count())
-	if err := s.group.Put(ctx, partitions[0], countKey, []byte(count)); err != nil {
-		log.Printf("the number of partitions cannot be stored: %v", err)
+// load reads the carts of a partition. If it has none yet, load stores the number of partitions.
+func (s *shop) load(ctx context.Context, i int) (map[string][]string, error) {
+	carts := map[string][]string{}
+	data, err := s.group.Get(ctx, key(i))
+	switch {
+	case err != nil:
+	case data == nil:
+		err = s.group.Put(ctx, i, countKey, []byte(strconv.Itoa(len(s.partitions))))
+	default:
+		err = json.Unmarshal(data, &carts)
 	}
-
-	for _, p := range partitions {
-		carts := map[string][]string{}
-		data, err := s.group.Get(ctx, key(p))
-		if err == nil && data != nil {
-			err = json.Unmarshal(data, &carts)
-		}
-		if err != nil {
-			log.Printf("the carts of partition %d cannot be read: %v", p, err)
-			continue
-		}
-		s.mu.Lock()
-		s.carts[p] = carts
-		s.mu.Unlock()
+	if err != nil {
+		return nil, fmt.Errorf("load the cart: %w", err)
 	}
+	return carts, nil
 }
 
-// handle puts an item into a customer's cart. The group calls it only between load and save.
-func (s *shop) handle(_ context.Context, m *fabric.Message) ([]byte, error) {
+// handle puts an item into a customer's cart, and stores that before it replies. The group calls it
+// only while this process has the customer's partition.
+func (s *shop) handle(ctx context.Context, m *fabric.Message) ([]byte, error) {
 	customer := balance.KeyOf(m)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	carts := s.carts[s.group.Partitions().Of(customer)]
-	if carts == nil {
-		return nil, errors.New("the cart could not be read")
+	i := s.group.Partitions().Of(customer)
+	p := &s.partitions[i]
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if p.carts == nil {
+		carts, err := s.load(ctx, i)
+		if err != nil {
+			return nil, err
+		}
+		p.carts = carts
 	}
-	carts[customer] = append(carts[customer], string(m.Data))
-	return json.Marshal(carts[customer])
+
+	p.carts[customer] = append(p.carts[customer], string(m.Data))
+	data, err := json.Marshal(p.carts)
+	if err == nil {
+		err = s.group.Put(ctx, i, key(i), data)
+	}
+	if err != nil {
+		p.carts = nil // the write may have been stored, so the next request reads the carts again
+		return nil, fmt.Errorf("store the cart: %w", err)
+	}
+	return json.Marshal(p.carts[customer])
 }
 
 // add sends a request to the process that has the customer's cart, and returns the updated cart.

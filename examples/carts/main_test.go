@@ -12,8 +12,8 @@ import (
 	"github.com/natsfabric/natsfabric/fabric/fabrictest"
 )
 
-// Carts keep their items when they move to a process that joins, and when their process leaves.
-// A process with another number of partitions is refused.
+// Carts keep their items when they move to a process that joins, when their process leaves, and in
+// an outage. A process with another number of partitions is refused.
 func TestCartsMove(t *testing.T) {
 	fabrictest.FakeTime(t, func(t *testing.T) {
 		f := fabrictest.New(t)
@@ -43,6 +43,12 @@ func TestCartsMove(t *testing.T) {
 		}
 		fill(b, 3)
 
+		f.StopServer()
+		time.Sleep(2 * fabric.DefaultLease)
+		f.StartServer()
+		time.Sleep(2 * fabric.DefaultLease)
+		fill(b, 4)
+
 		if _, err := open(t.Context(), f.Config("c"), 2*partitionCount); !errors.Is(err, balance.ErrMismatch) {
 			t.Fatalf("twice the partitions beside a running process: got %v, want ErrMismatch", err)
 		}
@@ -52,6 +58,6 @@ func TestCartsMove(t *testing.T) {
 		if _, err := open(t.Context(), f.Config("c"), 2*partitionCount); err == nil || !strings.Contains(err.Error(), "stored in 64") {
 			t.Fatalf("twice the partitions after a stop: got %v, want the stored number", err)
 		}
-		fill(start("d"), 4)
+		fill(start("d"), 5)
 	})
 }
