@@ -32,7 +32,7 @@ func ExampleRun() {
 		stop() // a real service runs until it gets a signal
 	}
 
-	cfg := balance.Config{Group: "tenants", Partitions: 64, Mode: balance.StrictIndex}
+	cfg := balance.Config{Group: "tenants", Partitions: 64, Mode: balance.StrictIndex, Restart: true}
 	err = balance.Run(ctx, node, cfg, func(ctx context.Context, task *balance.Task) error {
 		for {
 			for _, tenant := range tenants() {

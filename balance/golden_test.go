@@ -40,6 +40,17 @@ func TestGoldenGroupRecords(t *testing.T) {
 	g.Bytes("value-key", []byte(valueKey("g1", "cursor")))
 }
 
+func TestGoldenPartialRelease(t *testing.T) {
+	want := memberrecord.Record{
+		Key: memberrecord.Key("g1", "a"), PID: "a", Inc: 1, Failed: true,
+		PartialRelease: memberrecord.PartialRelease{Released: "0-3,7", ReleasedAt: 12, Finishing: "9"},
+	}
+	stored := natstest.OpenGolden(t, "level6/balance.txt").JSON("partial-release", encoded(t, want))
+	if got, ok := memberrecord.Parse(kv.Entry{Key: want.Key, Value: stored}); !ok || got != want {
+		t.Errorf("the member record is read as %+v, %v, want %+v", got, ok, want)
+	}
+}
+
 func encoded(t *testing.T, record any) []byte {
 	t.Helper()
 	return natstest.Must(json.Marshal(record))(t)

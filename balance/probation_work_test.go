@@ -35,7 +35,7 @@ func TestFailedWorkCountsTowardsProbation(t *testing.T) {
 	}
 
 	for name, tt := range endings {
-		// On one node, each record replaces the previous one before the coordinator has written a view.
+		// On one node, each record replaces the previous one before the next view is written.
 		for _, exits := range []bool{false, true} {
 			natstest.RunBubble(t, fmt.Sprint(name, ", exits: ", exits), func(t *testing.T, s *natstest.Server) {
 				a, node := joinGroup(t, s, "a", Config{}), nodeOn(t, s.Link(), "b")
