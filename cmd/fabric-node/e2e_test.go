@@ -40,10 +40,13 @@ func runScripts(t *testing.T, dir string) {
 		Cmds:                scriptCommands,
 		Setup:               scriptSetup,
 		Condition: func(name string) (bool, error) {
-			if name != "quick" {
-				return false, fmt.Errorf("unknown condition %q", name)
+			switch name {
+			case "quick":
+				return natstest.Quick(), nil
+			case "cluster":
+				return natstest.CanCluster, nil
 			}
-			return natstest.Quick(), nil
+			return false, fmt.Errorf("unknown condition %q", name)
 		},
 	})
 }

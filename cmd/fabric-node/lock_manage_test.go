@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -24,9 +25,9 @@ func TestLockListShowAndRevoke(t *testing.T) {
 			p.prints(pattern)
 		}
 	}
-	holder := startInShop(t, url, "lock --pid holder --ttl 1m list", `trap "sleep 0.3; touch `+finished+`; exit 0" TERM; echo started; while :; do sleep 0.1; done`)
+	holder := startInShop(t, url, "lock --pid holder --ttl 1m list", `trap "sleep 0.3; touch `+advice.Quote(finished)+`; exit 0" TERM; echo started; while :; do sleep 0.1; done`)
 	holder.prints("started")
-	waiter := startInShop(t, url, "lock list --pid waiter --ttl 1m", "test -e "+finished)
+	waiter := startInShop(t, url, "lock list --pid waiter --ttl 1m", "test -e "+advice.Quote(finished))
 	until(t, `waits +waiter`, func() string { return inShop(t, url)(exit.OK, "lock show list").out })
 	host := natstest.Must(os.Hostname())(t)
 	run("lock show list", exit.OK, `holds +holder +`+host)

@@ -19,7 +19,7 @@ func TestLockCommand(t *testing.T) {
 	url, done := natstest.Start(t).URL(), filepath.Join(t.TempDir(), "done")
 	const announce = `echo "holds $FABRIC_LOCK_NAME, slot $FABRIC_LOCK_SLOT, token $FABRIC_LOCK_TOKEN."; `
 	const line = "lock order/4711 --limit 2 --ttl 1m"
-	first := startInShop(t, url, line, announce+"until [ -e "+done+" ]; do sleep 0.1; done; exit 7")
+	first := startInShop(t, url, line, announce+"until [ -e '"+done+"' ]; do sleep 0.1; done; exit 7")
 	token := first.prints(`holds order/4711, slot 1, token (\d+)\.`)[1]
 	second := startInShop(t, url, line, announce+"exec sleep 100")
 	second.prints("slot 2")

@@ -87,9 +87,9 @@ func TestAdvisedCommandsNameTheirTarget(t *testing.T) {
 	for _, c := range []struct{ env, args, want string }{
 		{"", "", "-k fabric -e production -s nats://127.0.0.1:4222"},
 		{"", "-s nats://h:1 -k shop", "-k shop -e production -s nats://h:1"},
-		{"", "-r h1,h2", "-k fabric -e production -s h1,h2"},
-		{"", "-s nats://token@h:1,h2", "-k fabric -e production -s nats://h:1,h2"},
-		{"", "--context a&b", "-k fabric -e production --context 'a&b'"},
+		{"", "-r h1,h2", "-k fabric -e production -s " + advice.Quote("h1,h2")},
+		{"", "-s nats://token@h:1,h2", "-k fabric -e production -s " + advice.Quote("nats://h:1,h2")},
+		{"", "--context a&b", "-k fabric -e production --context " + advice.Quote("a&b")},
 		{"FABRIC_ENV=staging", "-e production -s h", "-k fabric -e production -s h"},
 		{"FABRIC_SERVER=nats://u:secret@h:1", "", "-k fabric -e production -s nats://h:1"},
 		{"FABRIC_SERVER=nats://h:1", "--context prod", "-k fabric -e production --context prod"},

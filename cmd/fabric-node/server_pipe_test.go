@@ -28,6 +28,9 @@ func TestServerTakesItsKeyFromAPipe(t *testing.T) {
 	der := must(x509.CreateCertificate(rand.Reader, template, template, public, private))
 	cert := tempFile(t, "cert.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})))
 	for _, nodes := range []string{"1", "3"} {
+		if nodes != "1" && !natstest.CanCluster {
+			continue
+		}
 		r, w, err := os.Pipe()
 		natstest.Check(t, err)
 		natstest.Check(t, pem.Encode(w, &pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(private))}))

@@ -179,7 +179,7 @@ func TestCommandAtTheTerminalIsNotSuspended(t *testing.T) {
 func TestPipelineIsNotSuspended(t *testing.T) {
 	t.Parallel()
 	s := openTerminal(t)
-	wait := s.run(t, natstest.Start(t).URL(), "cd "+t.TempDir()+"; exec bash --norc -i")
+	wait := s.run(t, natstest.Start(t).URL(), "cd '"+t.TempDir()+"'; exec bash --norc -i")
 	s.typeKeys(t, `fabric-node lock x -- sh -c 'echo ready; until grep -q Ctrl-Z log; do sleep 0.05; done; echo finished' 2>log | while read -r line; do echo "<$line>"; done; exit`+"\n")
 	s.until(t, "<ready>")
 	s.typeKeys(t, ctrlZ)

@@ -10,6 +10,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/events"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -85,7 +86,7 @@ func TestEvents(t *testing.T) {
 		{
 			events.Server{Type: "ready", URL: "nats://h:1", Version: "2.0", Context: "/a$b/c.json"},
 			`{"type":"ready","url":"nats://h:1","context":"/a$b/c.json"}`,
-			"ready         nats-server 2.0 at nats://h:1; others: --context '/a$b/c.json'",
+			"ready         nats-server 2.0 at nats://h:1; others: --context " + advice.Quote("/a$b/c.json"),
 		},
 		{events.Server{Type: "stopping"}, `{"type":"stopping"}`, "stopping"},
 	} {
