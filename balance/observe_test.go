@@ -65,3 +65,14 @@ func TestObserveTheLastMemberLeave(t *testing.T) {
 		changes.expectNext("leave a")
 	})
 }
+
+func TestObserveBesideTheCoordinator(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := startRun(t, s, "a", Config{}, untilCanceled)
+		observer := natstest.Must(Observe(t.Context(), a.node, Config{Group: "g"}))(t)
+		startRun(t, s, "b", Config{}, untilCanceled)
+		if got := observer.Members(); len(got) != 2 {
+			t.Errorf("a second after a join, the observer has the members %v, want two", got)
+		}
+	})
+}

@@ -259,7 +259,14 @@ func (r *Roster) keepAnnouncing(ctx context.Context, a announcement) (end func()
 // announce sends a to the followers. A follower that misses it catches up at the next beacon.
 func (r *Roster) announce(a announcement) {
 	r.noteCoordinatorHeard()
-	err := r.cfg.Signals.Signal(r.signalKind, a.encode())
+	data := a.encode()
+	for local := range r.localRosters().Range { // a signal reaches only other nodes
+		if local != r {
+			local.(*Roster).onAnnouncement(a.PID, data)
+		}
+	}
+
+	err := r.cfg.Signals.Signal(r.signalKind, data)
 	if err != nil { // the step is too large, or the node is disconnected: try to announce only the epoch
 		if err := r.cfg.Signals.Signal(r.signalKind, beaconOf(a.Epoch, a.Token, a.PID, nil).encode()); err != nil {
 			r.cfg.Logger.Debug("view not announced", "roster", r.cfg.Name, "err", err)
