@@ -23,6 +23,6 @@ func TestMutants(t *testing.T) {
 		mutant("a revoked success still counts", "task_runner.go", "r.succeeded--", "", "TestRunForgetsSuccess"),
 		mutant("a call starts beside its predecessor", "task_runner.go", "if r.running[i] == nil {", "if true {", "TestRunWaitsForCanceled"),
 		mutant("work starts on an expired lease", "task_runner.go", "if !g.leaseValid() {", "if false {", "TestRunStartsNothing"),
-		mutant("a write without a reply is not fenced", "task_values.go", "w.unknownRev = rev", "_ = rev", "TestTaskPutRefusesLate"),
+		mutant("a write without a reply is not fenced", "task_values.go", "w.noteUnknownWrite(rev)", "", "TestTaskPutRefusesLate"),
 	})
 }

@@ -20,35 +20,34 @@ import (
 //
 // While NATS is unreachable, Put retries until ctx or the lease ends. In the second case the error
 // wraps [ErrNotHeld]. If it wraps [fabric.ErrUnknownOutcome], value may have been stored, but it
-// never overwrites a later Put for this index or partition. Concurrent Puts of one task are
-// serialized.
+// never overwrites a later Put for this index or partition.
 //
 // All tasks of the group share the keys, so include Index in a key that belongs to one task.
 func (t *Task) Put(ctx context.Context, key string, value []byte) (err error) {
 	defer t.group.outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
 
-	if err := t.checkAccess(key); err != nil {
+	if err := t.group.checkAccess(key); err != nil {
 		return err
 	}
 	w := t.group.member.reconciler.writerOf(t.index)
 
 	maybeStored := false
 	err = t.retryWhileHeld(ctx, func(ctx context.Context) error {
-		if err := wait(ctx, w.sem); err != nil {
-			return fmt.Errorf("balance: put %s: %w", key, err)
-		}
-		defer func() { w.sem <- struct{}{} }()
+		for {
+			if err := w.fenceUnknownWrites(ctx); err != nil {
+				return err
+			}
+			rev, err := t.group.putUnderFence(ctx, t.index, &t.token, key, value)
+			if rev != 0 && errors.Is(err, kv.ErrUnknown) && !errors.Is(err, nats.ErrReconnectBufExceeded) {
+				w.noteUnknownWrite(rev)
+				maybeStored = true
+			}
 
-		rev, err := w.fenceUnknownWrites(ctx)
-		if err != nil {
-			return err
+			// The newer fence that has refused this write may be the rewrite of a concurrent Put.
+			if !errors.Is(err, ErrNotHeld) || !w.needsRewrite(rev) {
+				return err
+			}
 		}
-		err = t.group.PutWithToken(ctx, t.index, t.token, key, value)
-		if errors.Is(err, kv.ErrUnknown) && !errors.Is(err, nats.ErrReconnectBufExceeded) {
-			w.unknownRev = rev
-			maybeStored = true
-		}
-		return err
 	})
 	if err != nil && maybeStored && !errors.Is(err, fabric.ErrUnknownOutcome) {
 		return fmt.Errorf("%w: %w", err, fabric.ErrUnknownOutcome)
@@ -61,7 +60,7 @@ func (t *Task) Put(ctx context.Context, key string, value []byte) (err error) {
 func (t *Task) Get(ctx context.Context, key string) (value []byte, err error) {
 	defer t.group.outage.Begin(ctx, outage.NoEffect).Explain(&err)
 
-	if err := t.checkAccess(key); err != nil {
+	if err := t.group.checkAccess(key); err != nil {
 		return nil, err
 	}
 	err = t.retryWhileHeld(ctx, func(ctx context.Context) (err error) {
@@ -69,14 +68,6 @@ func (t *Task) Get(ctx context.Context, key string) (value []byte, err error) {
 		return err
 	})
 	return value, err
-}
-
-// checkAccess returns an error unless the task can store a value under key.
-func (t *Task) checkAccess(key string) error {
-	if t.group.cfg.Mode == Default {
-		return ErrNotStrict
-	}
-	return checkKey(key)
 }
 
 // retryWhileHeld repeats attempt until it succeeds or fails permanently, or until ctx or the task's
@@ -132,8 +123,8 @@ type indexWriter struct {
 	r     *reconciler
 	index int
 
-	sem        chan struct{} // holds one token, which a write takes; guards unknownRev
-	unknownRev uint64        // the revision of the fence under which a write last got no reply
+	sem        chan struct{} // holds one token, which fenceUnknownWrites takes
+	unknownRev uint64        // the newest fence under which a write got no reply; r.mu guards it
 }
 
 // writerOf returns the writer of an index. It outlives a task, because a member that gets an index
@@ -150,27 +141,45 @@ func (r *reconciler) writerOf(index int) *indexWriter {
 	return w
 }
 
-// fenceUnknownWrites returns a revision of the fence under which no earlier write is in flight, and
-// makes it the guard of the next write. The fencing token stays the same.
-func (w *indexWriter) fenceUnknownWrites(ctx context.Context) (uint64, error) {
+// noteUnknownWrite records that a write under the fence's revision rev has got no reply.
+func (w *indexWriter) noteUnknownWrite(rev uint64) {
+	w.r.mu.Lock()
+	defer w.r.mu.Unlock()
+	w.unknownRev = max(w.unknownRev, rev)
+}
+
+// needsRewrite reports whether the fence at the revision rev has to be replaced, or has been.
+func (w *indexWriter) needsRewrite(rev uint64) bool {
+	w.r.mu.Lock()
+	defer w.r.mu.Unlock()
+	return rev != 0 && rev <= w.unknownRev
+}
+
+// fenceUnknownWrites returns nil once the server can no longer store an earlier write that got no
+// reply. The fencing token stays the same.
+func (w *indexWriter) fenceUnknownWrites(ctx context.Context) error {
+	if err := wait(ctx, w.sem); err != nil {
+		return err
+	}
+	defer func() { w.sem <- struct{}{} }()
+
 	r := w.r
 	old, err := r.fenceRevision(ctx, w.index)
-	if err != nil || old > w.unknownRev {
-		return old, err
+	if err != nil || !w.needsRewrite(old) {
+		return err
 	}
-
 	rev, err := w.rewriteFence(ctx, old)
 	if err != nil {
-		return 0, fmt.Errorf("balance: rewrite the fence of %d: %w", w.index, err)
+		return fmt.Errorf("balance: rewrite the fence of %d: %w", w.index, err)
 	}
-	w.unknownRev = old // lower than before if the bucket was recreated
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if g := r.grants[w.index]; g.rev == old {
 		r.grants[w.index] = &grant{token: g.token, rev: rev}
+		w.unknownRev = old // lower than before if the bucket was recreated
 	}
-	return rev, nil
+	return nil
 }
 
 // rewriteFence makes one attempt to replace the fence at the revision old by a copy, and returns

@@ -3,6 +3,8 @@ package balance
 import (
 	"context"
 	"errors"
+	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -119,6 +121,32 @@ func TestTaskPutDoesNotRetryBadInput(t *testing.T) {
 			if err := task.Put(ctx, key, make([]byte, size)); err == nil || ctx.Err() != nil {
 				t.Errorf("Put of %d bytes under %q = %v, want an error at once", size, key, err)
 			}
+		}
+	})
+}
+
+// The first write is given up in flight, so the fence is rewritten under the others.
+func TestTaskPutsRunInParallel(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, task := startTask(t, s)
+		const writes, roundTrip = 200, 40 * time.Millisecond
+		a.link.Delay(roundTrip)
+
+		began := time.Now()
+		var wg sync.WaitGroup
+		for i := range writes {
+			wg.Go(func() {
+				time.Sleep(time.Duration(i) * roundTrip / writes)
+				if i == 0 {
+					task.Put(within(t, roundTrip/4), "abandoned", nil)
+				} else if err := task.Put(t.Context(), fmt.Sprint("k", i), nil); err != nil {
+					t.Errorf("Put %d: %v", i, err)
+				}
+			})
+		}
+		wg.Wait()
+		if took := time.Since(began); took < roundTrip || took > writes*roundTrip/8 {
+			t.Errorf("%d Puts took %v with a round trip of %v", writes, took, roundTrip)
 		}
 	})
 }
