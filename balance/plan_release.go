@@ -5,9 +5,10 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
-// isLeaving reports whether m is only still a member because some of its calls are finishing.
+// isLeaving reports whether m is only still a member because some of its calls are finishing. A
+// malformed list is ignored: it reads as an empty set, which would release everything.
 func (p viewPlanner) isLeaving(m *roster.Member) bool {
-	return p.released[membershipOf(m)].Finishing != ""
+	return placement.Set(p.released[membershipOf(m)].Finishing).Count() > 0
 }
 
 // applyPartialRelease takes from m's assignment what its record has released.
@@ -22,7 +23,8 @@ func (p viewPlanner) applyPartialRelease(m *roster.Member) {
 	if release.ReleasedAt >= m.RevokedAt {
 		m.Revoking = string(placement.Set(m.Revoking).Without(placement.Set(release.Released)))
 	}
-	if finishing := placement.Set(release.Finishing); finishing != "" {
+	if p.isLeaving(m) {
+		finishing := placement.Set(release.Finishing)
 		m.Slots = string(placement.Set(m.Slots).Intersect(finishing))
 		m.Revoking = string(placement.Set(m.Revoking).Intersect(finishing))
 	}

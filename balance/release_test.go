@@ -9,6 +9,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/memberrecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
 // slowAt returns a function that needs 20 s to finish for one index, and no time for the others.
@@ -136,4 +137,18 @@ func TestEndOfRunLetsRequestFinish(t *testing.T) {
 		time.Sleep(time.Second)
 		b.check(t, 4, "0/4", "1/4", "2/4", "3/4")
 	})
+}
+
+func TestMalformedReleaseFreesNothing(t *testing.T) {
+	want := roster.Assignment{Slots: "0-3", Revoking: "4-9", RevokedAt: 5}
+	for _, list := range []string{"x", "9-1", "7,4", "4,x", ",", "-4", "0-99999999999"} {
+		m := &roster.Member{PID: "a", Assignment: want}
+		p := viewPlanner{released: map[membershipID]memberrecord.PartialRelease{
+			membershipOf(m): {Released: list, ReleasedAt: 5, Finishing: list},
+		}}
+		p.applyPartialRelease(m)
+		if m.Assignment != want || p.isLeaving(m) {
+			t.Errorf("after the list %q, the member has %+v, want %+v", list, m.Assignment, want)
+		}
+	}
 }
