@@ -56,7 +56,7 @@ func (g *Group) Request(ctx context.Context, key string, data []byte) (*fabric.M
 		if owner == "" && time.Since(began) >= handoverPauses[0] {
 			owner = g.outgoingOwner(key)
 		}
-		if owner != "" {
+		if owner != "" && !g.seemsCrashed(owner) {
 			header := nats.Header{wire.HeaderGroupKey: {groupKey}, wire.HeaderGroupOwner: {string(owner)}}
 			answer, err := g.node.RequestMsg(ctx, &fabric.Message{To: owner, Header: header, Data: data})
 			if !provesUnhandled(err) {
@@ -75,6 +75,19 @@ func (g *Group) Request(ctx context.Context, key string, data []byte) (*fabric.M
 			return nil, err
 		}
 	}
+}
+
+// seemsCrashed reports whether owner only keeps its partitions because its lease has not expired
+// yet. A request to it could be lost, while waiting is safe.
+func (g *Group) seemsCrashed(owner fabric.PID) bool {
+	view, _ := g.views.View()
+	m, _ := view.Find(string(owner))
+	if !m.Idle {
+		return false
+	}
+	nodes, _ := inside.Host(g.node).Members.View()
+	node, _ := nodes.Find(m.PID)
+	return node.Inc != m.Inc
 }
 
 // outgoingOwner returns the member that has yet to give up the partition of key, or "" if there is none. That member

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -159,4 +160,35 @@ func TestClusterStrictOnChangeAlone(t *testing.T) {
 			natstest.Check(t, g.Leave(within(t, time.Minute)))
 		}
 	})
+}
+
+// A message finds no receiver during a short disconnect, which looks like a crash.
+func TestWrongEvidenceInterruptsNoStrictCall(t *testing.T) {
+	for name, cfg := range map[string]Config{
+		"partitions":   {Mode: StrictIndex, Partitions: 4},
+		"indices":      {Mode: StrictIndex, Workers: 2},
+		"strict epoch": {Mode: StrictEpoch, Workers: 2},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			var canceled atomic.Int32
+			f := func(ctx context.Context, task *Task) error {
+				defer canceled.Add(1)
+				return untilCanceled(ctx, task)
+			}
+			b, a := startRun(t, s, "b", cfg, f), startRun(t, s, "a", cfg, f) // b coordinates
+			observer := natstest.Must(Observe(t.Context(), b.node, Config{Group: "g"}))(t)
+			time.Sleep(ttl)
+			canceled.Store(0)
+
+			a.link.Sever()
+			time.Sleep(20 * time.Millisecond) // until the server knows
+			natstest.Check(t, b.node.Send(t.Context(), "a", nil))
+			natstest.Eventually(t, "the effect of the evidence", func() bool { return observer.Members()[0].Standing == NotReady })
+			a.link.Heal()
+			time.Sleep(2 * ttl)
+			if got, standing := canceled.Load(), observer.Members()[0].Standing; got != 0 || standing != Active {
+				t.Errorf("%d calls were canceled and a is %v, want none and active", got, standing)
+			}
+		})
+	}
 }

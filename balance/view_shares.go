@@ -13,7 +13,11 @@ func placements(self string, v *roster.View) (placed []Placed, total int) {
 	} else {
 		placed, total = make([]Placed, len(v.Members)), v.Units
 		for i, m := range v.Members { // sorted by PID already
-			placed[i] = placedAt(m.PID, placement.Set(m.Slots))
+			slots := placement.Set(m.Slots)
+			if m.Idle { // it has indices only if it seems to have crashed
+				slots = ""
+			}
+			placed[i] = placedAt(m.PID, slots)
 			placed[i].Self = m.PID == self
 		}
 	}
