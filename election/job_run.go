@@ -372,7 +372,7 @@ func (t *Term) finishRun(ctx context.Context, result error) (Run, error) {
 	}
 	if t.grant.Valid() || !t.grant.Released() && errors.Is(context.Cause(t.ctx), ErrResigned) { // a lost term counts as an attempt
 		bucket := t.e.host.Session.Bucket()
-		ctx, cancel := bucket.WithStallTimeout(context.WithoutCancel(ctx), kv.LaneValue, interruptTimeout)
+		ctx, cancel := bucket.WithStallTimeout(context.WithoutCancel(ctx), kv.ClassValue, interruptTimeout)
 		defer cancel()
 		var err error
 		if run, err = t.Interrupt(ctx, run); err != nil {

@@ -15,6 +15,8 @@
 // If a write is not acknowledged, it may have been applied or may still be applied later. A read that does
 // not show it proves nothing. [Bucket.Settle] retries until it sees its own record or a newer one.
 //
+// Writes wait for their turn in a [Throttle], so that a burst does not delay lease renewals.
+//
 // A long record is stored in pages, which readers join: see paged_record.go. A record whose pages are lost
 // counts as deleted.
 //

@@ -24,16 +24,16 @@ type History struct {
 func (b *Bucket) History() *History { return b.history }
 
 const (
-	// historyMaxAge is how long a record is kept. A process may lead for months, and the history has only one record
-	// of that.
+	// historyMaxAge is how long a record is kept. A process may lead for months, and the history
+	// has only one record of that.
 	historyMaxAge = 365 * 24 * time.Hour
 	// HistoryBytes is how large the history may become. JetStream reserves this storage.
 	HistoryBytes = 64 << 20
-	// minHistoryBytes is the size of the history if there is no space for more, or if the bucket needs the
-	// space.
+	// minHistoryBytes is the size of the history if there is no space for more, or if the bucket
+	// needs the space.
 	minHistoryBytes = 1 << 20
-	// spareBytes is the storage that the history leaves free for the bucket and the streams of durable
-	// messages.
+	// spareBytes is the storage that the history leaves free for the bucket and the streams of
+	// durable messages.
 	spareBytes = 448 << 20
 	// historyStepBytes is how much a history grows at a time on a small server. spareBytes has room
 	// for one step each of 56 fabrics.
@@ -42,9 +42,9 @@ const (
 	ampleBytes = spareBytes / historyStepBytes * HistoryBytes
 )
 
-// recordedKeys are the keys that the history keeps: the record that opens the bucket, claims, views with
-// their pages, evictions, and the periods in which members had no lease. It keeps neither renewals, member
-// records and locks, which change often and explain little, nor users' data.
+// recordedKeys are the keys that the history keeps: the record that opens the bucket, claims, views
+// with their pages, evictions, and the periods in which members had no lease. It keeps neither
+// renewals, member records and locks, which change often and explain little, nor users' data.
 var recordedKeys = []string{
 	bucketkey.Open, bucketkey.AllClaims, bucketkey.AllViews, bucketkey.AllEvictions, bucketkey.AllLapses, bucketkey.AllViewPages,
 }
@@ -56,8 +56,8 @@ func historyOf(bucket string) string { return bucket + "_history" }
 // mirror uses the bucket's revisions as its sequence numbers. A recreated bucket skips millions of
 // revisions, and a cluster would write one entry for each of them.
 //
-// The history is not compressed. After a crash, nats-server 2.15.3 can append uncompressed records to a
-// compressed file. It then cannot read the file, and permanently reports itself as unhealthy.
+// The history is not compressed. After a crash, nats-server 2.15.3 can append uncompressed records
+// to a compressed file. It then cannot read the file, and permanently reports itself as unhealthy.
 func (h *History) config(replicas int, size int64) jetstream.StreamConfig {
 	source := &jetstream.StreamSource{Name: h.b.stream()}
 	for _, key := range recordedKeys {
@@ -82,8 +82,8 @@ func (h *History) config(replicas int, size int64) jetstream.StreamConfig {
 	}
 }
 
-// Inspect reads the state and the settings of the history's stream. The error wraps [ErrNoBucket] if there
-// is no history.
+// Inspect reads the state and the settings of the history's stream. The error wraps [ErrNoBucket]
+// if there is no history.
 func (h *History) Inspect(ctx context.Context) (*jetstream.StreamInfo, error) {
 	info := new(jetstream.StreamInfo)
 	if err := h.b.callAPI(ctx, verbInfo+h.stream, "", info); err != nil {
@@ -96,8 +96,8 @@ func (h *History) Inspect(ctx context.Context) (*jetstream.StreamInfo, error) {
 var errTooFewStreams = errors.New("the account allows too few streams for a history in addition to those of durable messages: raise max_streams")
 
 // Ensure creates the history if there is none, and sets its size. If size is 0, a new history gets
-// HistoryBytes if that leaves enough space for other streams, and otherwise 1 MiB. If size is not 0, the
-// history gets that size, but at least 1 MiB, and Ensure fails if there is not enough space.
+// HistoryBytes if that leaves enough space for other streams, and otherwise 1 MiB. If size is not
+// 0, the history gets that size, but at least 1 MiB, and Ensure fails if there is not enough space.
 func (h *History) Ensure(ctx context.Context, size int64) error {
 	account, err := h.b.Account(ctx)
 	if err != nil {

@@ -22,13 +22,13 @@ var ErrNoHistory = errors.New("the bucket has no history")
 // ErrNotRecorded means that the history has no records of the requested time.
 var ErrNotRecorded = errors.New("nothing is recorded of that time")
 
-// A Past is a record from the history. Rev is the revision that the record had in the bucket. Stored is the
-// time when it was written.
+// A Past is a record from the history. Rev is the revision that the record had in the bucket.
+// Stored is the time when it was written.
 type Past struct {
 	Entry
 	Seq uint64 // its sequence number in the history
-	// Delayed is set if the history copied the record late. Stored is then the writer's estimate. Searches by time use
-	// the time of the copy, so they find such a record after its Stored.
+	// Delayed is set if the history copied the record late. Stored is then the writer's estimate.
+	// Searches by time use the time of the copy, so they find such a record after its Stored.
 	Delayed bool
 
 	pagesHeader string // names the pages of the record, if it has any
@@ -143,8 +143,8 @@ func (h *History) First(ctx context.Context, pattern string) (Past, error) {
 	return found[0], err
 }
 
-// joinPages completes the records that have pages. If the history does not have all pages of a record, the record
-// counts as deleted.
+// joinPages completes the records that have pages. If the history does not have all pages of a
+// record, the record counts as deleted.
 func (h *History) joinPages(ctx context.Context, all []Past) error {
 	return Each(ctx, len(all), func(ctx context.Context, i int) error {
 		p := &all[i]

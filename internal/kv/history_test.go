@@ -137,7 +137,7 @@ func TestRepairHistory(t *testing.T) {
 	record("v.x")
 	for _, want := range []int{2, 0} {
 		if found, err := b.History().Repair(t.Context(), 0, false); err != nil || len(found) != want {
-			t.Fatalf("RepairHistory = %v, %v, want %d differences", found, err, want)
+			t.Fatalf("Repair = %v, %v, want %d differences", found, err, want)
 		}
 	}
 	if got, want := record("n.a.lapse"), []string{"b", "v.x", "n.a.lapse"}; !slices.Equal(got, want) {

@@ -52,9 +52,9 @@ func (p *PageStore) cleanUp(ctx context.Context, key string, s *pageSet, rev uin
 	}
 }
 
-// rotate records that the record of key with revision rev has the pages of s, or none if s is nil. The
-// pages of the previous record are kept for its readers, until replacedPagesTTL has passed or the key is
-// written again. So a key takes at most three times the space of its value.
+// rotate records that the record of key with revision rev has the pages of s, or none if s is nil.
+// The pages of the previous record are kept for its readers, until replacedPagesTTL has passed or
+// the key is written again. So a key takes at most three times the space of its value.
 func (p *PageStore) rotate(ctx context.Context, key string, s *pageSet, rev uint64) {
 	if last := p.swap(ctx, key, s, rev); last != nil {
 		go p.deleteInTurn(ctx, last)

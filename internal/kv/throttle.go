@@ -18,26 +18,26 @@ var ErrNotSent = errors.New("not sent, because earlier requests still wait for t
 // leases expire. A Throttle keeps the burst in the node instead, where renewals can bypass it.
 //
 // Each request takes a slot, and an [inFlightLimit] decides how many there are. Requests wait in
-// order within their [Lane], and the lanes take turns.
+// order within their [WriteClass], and the classes take turns.
 type Throttle struct {
-	mu       sync.Mutex // guards the fields below
-	limit    inFlightLimit
-	inFlight int // the slots that are taken
-	lanes    [laneCount]laneState
-	lastLane Lane // of the waiting request that got a slot last
+	mu        sync.Mutex // guards the fields below
+	limit     inFlightLimit
+	inFlight  int // the slots that are taken
+	classes   [classCount]classState
+	lastClass WriteClass // of the waiting request that got a slot last
 }
 
-type laneState struct {
+type classState struct {
 	waiting  list.List // of chan slot, with capacity 1
 	inFlight int
-	// advancedAt is when the server last replied to a request that had waited in this lane.
+	// advancedAt is when a request that had waited in this queue last succeeded.
 	advancedAt time.Time
 }
 
 // A slot allows one request to be in flight. Its zero value belongs to a request that bypasses the
 // throttle.
 type slot struct {
-	lane   Lane
+	class  WriteClass
 	waited bool
 	sample sample
 }
@@ -49,7 +49,7 @@ func NewThrottle() *Throttle {
 
 // Do calls request when a slot is free, and returns its error, or one that wraps [ErrNotSent].
 func (t *Throttle) Do(ctx context.Context, request func() error) error {
-	s, err := t.acquire(ctx, LaneValue, false)
+	s, err := t.acquire(ctx, ClassValue, false)
 	if err != nil {
 		return err
 	}
@@ -60,19 +60,19 @@ func (t *Throttle) Do(ctx context.Context, request func() error) error {
 
 // acquire waits for a slot, which the caller must release. A request that completes earlier ones
 // sets atFront, so that started work finishes before more is started.
-func (t *Throttle) acquire(ctx context.Context, lane Lane, atFront bool) (slot, error) {
-	if lane == laneBypass {
+func (t *Throttle) acquire(ctx context.Context, class WriteClass, atFront bool) (slot, error) {
+	if class == classBypass {
 		return slot{}, nil
 	}
 
 	t.mu.Lock()
 	t.limit.expire(t.inFlight)
-	if t.hasSlotFor(lane) { // then nobody waits in this lane
+	if t.hasSlotFor(class) { // then nobody waits in this class
 		defer t.mu.Unlock()
-		return t.take(lane), nil
+		return t.take(class), nil
 	}
 	granted := make(chan slot, 1)
-	waiting := &t.lanes[lane].waiting
+	waiting := &t.classes[class].waiting
 	place := waiting.PushBack(granted)
 	if atFront {
 		waiting.MoveToFront(place)
@@ -80,15 +80,15 @@ func (t *Throttle) acquire(ctx context.Context, lane Lane, atFront bool) (slot, 
 	t.mu.Unlock()
 
 	var handover <-chan struct{}
-	if lane == laneCheckpoint {
-		handover = laneChoiceOf(ctx).handover
+	if class == classCheckpoint || class == classTermCheckpoint {
+		handover = classChoiceOf(ctx).handover
 	}
 	select {
 	case s := <-granted:
 		if ctx.Err() == nil {
 			return s, nil
 		}
-		t.free(lane)
+		t.free(class)
 	case <-ctx.Done():
 	case <-handover:
 	}
@@ -96,13 +96,13 @@ func (t *Throttle) acquire(ctx context.Context, lane Lane, atFront bool) (slot, 
 	t.mu.Lock()
 	waiting.Remove(place)
 	if len(granted) > 0 {
-		t.freeLocked(lane)
+		t.freeLocked(class)
 	}
 	t.mu.Unlock()
 	if ctx.Err() != nil {
 		return slot{}, notSent(ctx)
 	}
-	return t.acquire(ctx, LaneValue, atFront)
+	return t.acquire(ctx, ClassValue, atFront)
 }
 
 func notSent(ctx context.Context) error { return fmt.Errorf("%w: %w", ErrNotSent, ctx.Err()) }
@@ -110,67 +110,67 @@ func notSent(ctx context.Context) error { return fmt.Errorf("%w: %w", ErrNotSent
 // release adapts the limit to how a request has ended, and frees its slot. ahead is how many
 // revisions were used up between the last one that was known when it was sent, and its own.
 func (t *Throttle) release(s slot, result outcome, ahead uint64) {
-	if s.lane == laneBypass {
+	if s.class == classBypass {
 		return
 	}
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if s.waited && result == succeeded {
-		t.lanes[s.lane].advancedAt = time.Now()
+		t.classes[s.class].advancedAt = time.Now()
 	}
 	delay := t.limit.end(s.sample, result, ahead, t.inFlight)
 	if delay > 0 {
-		time.AfterFunc(delay, func() { t.free(s.lane) })
+		time.AfterFunc(delay, func() { t.free(s.class) })
 	} else {
-		t.freeLocked(s.lane)
+		t.freeLocked(s.class)
 	}
 }
 
-// hasSlotFor reports whether a request of lane may be sent now. One slot beyond the limit is for
-// lanes that have none. Otherwise requests that get no reply, such as denied ones, would block all
-// lanes until they time out. The caller holds t.mu.
-func (t *Throttle) hasSlotFor(lane Lane) bool {
-	if t.lanes[lane].inFlight == 0 {
+// hasSlotFor reports whether a request of class may be sent now. One slot beyond the limit is for
+// classes that have none. Otherwise requests that get no reply, such as denied ones, would block
+// all classes until they time out. The caller holds t.mu.
+func (t *Throttle) hasSlotFor(class WriteClass) bool {
+	if t.classes[class].inFlight == 0 {
 		return t.inFlight <= t.limit.allowed
 	}
 	return t.inFlight < t.limit.allowed
 }
 
-// take returns a slot for lane. The caller holds t.mu.
-func (t *Throttle) take(lane Lane) slot {
+// take returns a slot for class. The caller holds t.mu.
+func (t *Throttle) take(class WriteClass) slot {
 	t.inFlight++
-	t.lanes[lane].inFlight++
-	return slot{lane: lane, sample: t.limit.begin(t.inFlight)}
+	t.classes[class].inFlight++
+	return slot{class: class, sample: t.limit.begin(t.inFlight)}
 }
 
-func (t *Throttle) free(lane Lane) {
+func (t *Throttle) free(class WriteClass) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.freeLocked(lane)
+	t.freeLocked(class)
 }
 
-// freeLocked frees a slot of lane, and gives all free slots to waiting requests.
-func (t *Throttle) freeLocked(lane Lane) {
+// freeLocked frees a slot of class, and gives all free slots to waiting requests.
+func (t *Throttle) freeLocked(class WriteClass) {
 	t.inFlight--
-	t.lanes[lane].inFlight--
+	t.classes[class].inFlight--
 
-	for next, ok := t.nextLane(); ok; next, ok = t.nextLane() {
-		t.lastLane = next
+	for next, ok := t.nextClass(); ok; next, ok = t.nextClass() {
+		t.lastClass = next
 		s := t.take(next)
 		s.waited = true
-		waiting := &t.lanes[next].waiting
+		waiting := &t.classes[next].waiting
 		waiting.Remove(waiting.Front()).(chan slot) <- s
 	}
 }
 
-// nextLane returns the next lane, in round-robin order, whose first request may be sent now. The
+// nextClass returns the next class, in round-robin order, whose first request may be sent now. The
 // caller holds t.mu.
-func (t *Throttle) nextLane() (Lane, bool) {
-	for i := range laneCount {
-		lane := (t.lastLane + 1 + i) % laneCount
-		if t.lanes[lane].waiting.Len() > 0 && t.hasSlotFor(lane) {
-			return lane, true
+func (t *Throttle) nextClass() (WriteClass, bool) {
+	for i := range classCount {
+		class := (t.lastClass + 1 + i) % classCount
+		if t.classes[class].waiting.Len() > 0 && t.hasSlotFor(class) {
+			return class, true
 		}
 	}
 	return 0, false
@@ -183,9 +183,9 @@ func (t *Throttle) noteRead(took time.Duration) {
 	t.limit.fastestRead.add(took)
 }
 
-// advancedWithin reports whether a request that had waited in lane has succeeded in the last period.
-func (t *Throttle) advancedWithin(lane Lane, period time.Duration) bool {
+// advancedWithin reports whether the queue of class has advanced in the last period.
+func (t *Throttle) advancedWithin(class WriteClass, period time.Duration) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return time.Since(t.lanes[lane].advancedAt) < period
+	return time.Since(t.classes[class].advancedAt) < period
 }

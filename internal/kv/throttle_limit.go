@@ -28,6 +28,11 @@ const (
 	cooldownThreshold = 150 * time.Millisecond
 	cooldownFactor    = 4
 	maxCooldown       = time.Second
+	// A write is also slow if it shares a busy connection with large messages. A lower limit would
+	// not help then. So if at most shortQueue writes were ahead of it, which the server usually
+	// stores within maxQueueDelay, it counts as slow only after maxLinkDelay.
+	shortQueue   = 16
+	maxLinkDelay = minRequestTimeout / 2
 	// The baseline is the duration of the fastest request. That counts for baselineTTL, because the
 	// bucket may move to a more distant server. The baseline exceeds the fastest read by at most
 	// maxStoreTime, so that a lasting overload is not taken for distance.
@@ -126,10 +131,18 @@ func (l *inFlightLimit) end(s sample, result outcome, ahead uint64, inFlight int
 	}
 	longQueue := queued > maxQueuedWrites
 
-	switch excess := took - l.baseline() - maxQueueDelay; {
+	excess := took - l.baseline() - maxQueueDelay
+	storeTime := l.baseline() - l.fastestRead.value
+	delayedElsewhere := ahead > 0 && ahead <= shortQueue && time.Duration(ahead)*storeTime < maxQueueDelay
+	if delayedElsewhere {
+		excess = took - l.baseline() - maxLinkDelay
+	}
+
+	switch {
 	case excess > 0 && l.allowed > 1, longQueue && l.allowed > sharedInFlight:
 		l.allowed--
-	case excess > cooldownThreshold && s.allowed == 1: // an election delays requests only once
+	case excess > cooldownThreshold && s.allowed == 1 && !delayedElsewhere:
+		// s.allowed excludes an election, which delays all requests in flight, but only once.
 		return min(cooldownFactor*(excess-cooldownThreshold), maxCooldown)
 	case excess <= 0 && inFlight >= l.allowed && (!longQueue || l.allowed < sharedInFlight):
 		l.allowed = min(l.allowed+1, maxInFlight)

@@ -42,9 +42,9 @@ func TestThrottleCoolsDownOnlyAfterALoneRequest(t *testing.T) {
 
 // requestIn makes a request whose reply takes the time took, and returns how long it has waited for
 // its turn.
-func requestIn(ctx context.Context, th *Throttle, lane Lane, took time.Duration) time.Duration {
+func requestIn(ctx context.Context, th *Throttle, class WriteClass, took time.Duration) time.Duration {
 	began := time.Now()
-	s, err := th.acquire(ctx, lane, false)
+	s, err := th.acquire(ctx, class, false)
 	waited := time.Since(began)
 	if err == nil {
 		th.release(s, outcomeOf(ctx, pause.For(ctx, took)), 0)
@@ -53,67 +53,72 @@ func requestIn(ctx context.Context, th *Throttle, lane Lane, took time.Duration)
 }
 
 // startBurst starts n requests, and returns when all of them are in flight or waiting.
-func startBurst(ctx context.Context, th *Throttle, lane Lane, n int, took time.Duration) (wait func()) {
+func startBurst(ctx context.Context, th *Throttle, class WriteClass, n int, took time.Duration) (wait func()) {
 	var wg sync.WaitGroup
 	for range n {
-		wg.Go(func() { requestIn(ctx, th, lane, took) })
+		wg.Go(func() { requestIn(ctx, th, class, took) })
 	}
 	synctest.Wait()
 	return wg.Wait
 }
 
-func TestLaneOf(t *testing.T) {
+func TestClassOf(t *testing.T) {
 	group := bucketkey.GroupRoster("members")
-	for key, want := range map[string]Lane{
-		bucketkey.Open:                                 laneBypass,
-		bucketkey.Session("a"):                         laneBypass,
-		bucketkey.PIDClaim("a"):                        laneBypass,
-		bucketkey.View(bucketkey.MembersRoster):        laneBypass,
-		bucketkey.RosterClaim(bucketkey.MembersRoster): laneBypass,
-		bucketkey.View(group):                          LaneRelease,
-		bucketkey.RosterClaim(group):                   LaneRelease,
-		bucketkey.GroupMember("g", "a"):                LaneRelease,
-		bucketkey.Election("e"):                        laneClaim,
-		bucketkey.Fence("g", "1"):                      laneClaim,
-		bucketkey.Lock("1"):                            laneLock,
-		bucketkey.GroupValue("g", "k"):                 LaneValue,
-		bucketkey.ElectionValue("e", "k"):              LaneValue,
-		bucketkey.JobFollower("a", "j"):                laneReport,
+	for key, want := range map[string]WriteClass{
+		bucketkey.Open:                                 classBypass,
+		bucketkey.Session("a"):                         classBypass,
+		bucketkey.PIDClaim("a"):                        classBypass,
+		bucketkey.View(bucketkey.MembersRoster):        classBypass,
+		bucketkey.RosterClaim(bucketkey.MembersRoster): classBypass,
+		bucketkey.View(group):                          ClassRelease,
+		bucketkey.RosterClaim(group):                   ClassRelease,
+		bucketkey.GroupMember("g", "a"):                ClassRelease,
+		bucketkey.Election("e"):                        classClaim,
+		bucketkey.Fence("g", "1"):                      classClaim,
+		bucketkey.Lock("1"):                            classLock,
+		bucketkey.GroupValue("g", "k"):                 ClassValue,
+		bucketkey.ElectionValue("e", "k"):              ClassValue,
+		bucketkey.JobFollower("a", "j"):                classReport,
 	} {
-		if got := laneOf(t.Context(), key); got != want {
-			t.Errorf("laneOf(%s) = %d, want %d", key, got, want)
+		if got := classOf(t.Context(), key); got != want {
+			t.Errorf("classOf(%s) = %d, want %d", key, got, want)
 		}
+	}
+
+	ctx := AsCheckpoint(t.Context(), nil)
+	if classOf(ctx, bucketkey.GroupValue("g", "k")) == classOf(ctx, bucketkey.ElectionValue("e", "k")) {
+		t.Error("the checkpoints of leaders wait behind those of groups")
 	}
 }
 
-func TestThrottleLanesTakeTurns(t *testing.T) {
+func TestThrottleClassesTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const took = 10 * time.Millisecond
 		th := NewThrottle()
-		defer startBurst(t.Context(), th, LaneRelease, 1000, took)()
-		defer startBurst(t.Context(), th, laneCheckpoint, 1000, took)()
+		defer startBurst(t.Context(), th, ClassRelease, 1000, took)()
+		defer startBurst(t.Context(), th, classCheckpoint, 1000, took)()
 
-		for _, lane := range []Lane{laneBypass, laneClaim, laneReport} {
-			if got := requestIn(t.Context(), th, lane, took); got > took {
-				t.Errorf("a request in lane %d waited %v, want at most %v", lane, got, took)
+		for _, class := range []WriteClass{classBypass, classClaim, classReport} {
+			if got := requestIn(t.Context(), th, class, took); got > took {
+				t.Errorf("a request in class %d waited %v, want at most %v", class, got, took)
 			}
 		}
 	})
 }
 
-// Requests that get no reply, such as denied ones, block only their own lane. A checkpoint leaves
-// that lane when a handover begins.
-func TestThrottleKeepsASlotForOtherLanes(t *testing.T) {
+// Requests that get no reply, such as denied ones, block only their own class. A checkpoint leaves
+// that class when a handover begins.
+func TestThrottleKeepsASlotForOtherClasses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		th := NewThrottle()
-		defer startBurst(t.Context(), th, laneCheckpoint, 10, time.Minute)()
-		if got := requestIn(t.Context(), th, LaneRelease, 0); got != 0 {
+		defer startBurst(t.Context(), th, classCheckpoint, 10, time.Minute)()
+		if got := requestIn(t.Context(), th, ClassRelease, 0); got != 0 {
 			t.Errorf("a release waited %v, want 0", got)
 		}
 
 		handover := make(chan struct{})
 		time.AfterFunc(time.Second, func() { close(handover) })
-		if got := requestIn(AsCheckpoint(t.Context(), handover), th, laneCheckpoint, 0); got != time.Second {
+		if got := requestIn(AsCheckpoint(t.Context(), handover), th, classCheckpoint, 0); got != time.Second {
 			t.Errorf("the last checkpoint waited %v, want the second until its handover", got)
 		}
 	})
@@ -130,16 +135,16 @@ func TestThrottleLimit(t *testing.T) {
 				}
 			}
 
-			startBurst(t.Context(), th, LaneValue, 200, rtt)()
+			startBurst(t.Context(), th, ClassValue, 200, rtt)()
 			wantLimit("a burst", maxInFlight)
 			for range 2 * maxInFlight {
 				_ = th.Do(t.Context(), func() error { return errors.New("no responders") })
 			}
 			wantLimit("an outage", initialInFlight)
 
-			startBurst(t.Context(), th, LaneValue, 200, rtt)()
+			startBurst(t.Context(), th, ClassValue, 200, rtt)()
 			time.Sleep(2 * unusedLimitTTL)
-			requestIn(t.Context(), th, LaneValue, rtt)
+			requestIn(t.Context(), th, ClassValue, rtt)
 			wantLimit("an idle period", initialInFlight)
 		})
 	}
@@ -183,7 +188,7 @@ func TestThrottleLosesNoSlot(t *testing.T) {
 					handover := make(chan struct{})
 					time.AfterFunc(delay(), func() { close(handover) })
 					ctx, cancel := context.WithTimeout(AsCheckpoint(t.Context(), handover), 3*delay())
-					requestIn(ctx, th, Lane(r.IntN(int(laneCount))), delay())
+					requestIn(ctx, th, WriteClass(r.IntN(int(classCount))), delay())
 					cancel()
 				}
 			})
@@ -193,9 +198,9 @@ func TestThrottleLosesNoSlot(t *testing.T) {
 
 		th.mu.Lock()
 		defer th.mu.Unlock()
-		for lane := range laneCount {
-			if l := &th.lanes[lane]; l.inFlight != 0 || l.waiting.Len() != 0 {
-				t.Errorf("lane %d has %d slots and %d waiting requests, want none", lane, l.inFlight, l.waiting.Len())
+		for class := range classCount {
+			if l := &th.classes[class]; l.inFlight != 0 || l.waiting.Len() != 0 {
+				t.Errorf("class %d has %d slots and %d waiting requests, want none", class, l.inFlight, l.waiting.Len())
 			}
 		}
 	})

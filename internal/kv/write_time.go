@@ -9,9 +9,10 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 )
 
-// The history's copy of a record has the time at which it was copied, not the time at which it was written. The two
-// differ after a restart of the servers, when the history takes up to half a minute to resume. So writers state the
-// time in a header, which the copy keeps. Only the history uses it.
+// The history's copy of a record has the time at which it was copied, not the time at which it was
+// written. The two differ after a restart of the servers, when the history takes up to half a
+// minute to resume. So writers state the time in a header, which the copy keeps. Only the history
+// uses it.
 
 // headerTime has the writer's estimate of the server's clock, in Unix milliseconds.
 const headerTime = "Fab-Time"
@@ -49,7 +50,8 @@ func (b *Bucket) stampTime(key string, h nats.Header) {
 	}
 }
 
-// writeTime returns when a record was written, given its headers and the time at which the history copied it.
+// writeTime returns when a record was written, given its headers and the time at which the history
+// copied it.
 func writeTime(h nats.Header, copied time.Time) (written time.Time, delayed bool) {
 	ms, err := strconv.ParseInt(lastValue(h, headerTime), 10, 64)
 	written = time.UnixMilli(ms).UTC()

@@ -1,0 +1,73 @@
+package kv
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// The writes wait for longer than their timeout, and then the rest of them is canceled.
+func TestWritesThatWaitForTheirTurn(t *testing.T) {
+	for _, size := range []int{8, 3 * maxStored} {
+		natstest.RunBubble(t, fmt.Sprint(size, " bytes"), func(t *testing.T, s *natstest.Server) {
+			b := openWithPages(t, s, "a")
+			disk := s.SlowDisk(natstest.BucketWrites, 40*time.Millisecond)
+			natstest.Must(b.Put(t.Context(), Write{Key: "d.g.first", Value: make([]byte, size)}))(t)
+			ctx := natstest.Within(t, 3*minRequestTimeout)
+			errs := make([]error, 150)
+			var wg sync.WaitGroup
+			for i := range errs {
+				wg.Go(func() { _, errs[i] = b.Settle(ctx, fmt.Sprint("d.g.", i), 0, make([]byte, size), 0) })
+				time.Sleep(time.Microsecond)
+			}
+			wg.Wait()
+			atCancel := disk.Stored()
+			time.Sleep(10 * time.Second)
+
+			stored, unknown := 0, 0
+			for i, err := range errs {
+				e := natstest.Must(b.Get(t.Context(), fmt.Sprint("d.g.", i)))(t)
+				switch {
+				case err == nil:
+					stored++
+				case errors.Is(err, ErrUnknown):
+					unknown++
+				case !errors.Is(err, ErrNotSent) || !errors.Is(err, context.DeadlineExceeded) || e.Rev != 0:
+					t.Errorf("write %d = %v with revision %d, want ErrNotSent and no record", i, err, e.Rev)
+				}
+			}
+			if stored < 15 || unknown > 5 {
+				t.Errorf("%d writes are stored and %d unknown, want at least 15 and at most 5", stored, unknown)
+			}
+			if later := disk.Stored() - atCancel; later > 15 {
+				t.Errorf("the canceled writes caused %d more, want at most 15", later)
+			}
+		})
+	}
+}
+
+// Large messages on the same connection delay each write, although the server has no queue.
+func TestBusyLinkDoesNotSerializeWrites(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const delay = 300 * time.Millisecond
+		link := s.Link()
+		b := New(s.Connect(link.Options()...), openWithPages(t, s, "a").cfg)
+		natstest.Check(t, b.Open(t.Context()))
+		natstest.Must(b.Put(t.Context(), Write{Key: "d.g.first"}))(t)
+
+		link.Delay(delay)
+		began := time.Now()
+		natstest.Check(t, Each(t.Context(), 30, func(ctx context.Context, i int) error {
+			_, err := b.Put(ctx, Write{Key: fmt.Sprint("d.g.", i)})
+			return err
+		}))
+		if took := time.Since(began); took < delay || took > 5*delay {
+			t.Errorf("30 writes took %v, want one to five round trips of %v", took, delay)
+		}
+	})
+}
