@@ -11,7 +11,7 @@ import (
 const (
 	// surveySubject is answered by all servers, in every account. Each reply describes its server.
 	surveySubject = "$SYS.REQ.ACCOUNT.PING.CONNZ"
-	// surveyTimeout is how long doctor collects the replies, because nothing says how many will come.
+	// surveyTimeout is how long doctor collects the replies, whose number it does not know.
 	surveyTimeout = 300 * time.Millisecond
 )
 

@@ -28,7 +28,7 @@ func (d *doctor) adviseLease(ctx context.Context, living []lease.SessionRecord) 
 		fix += "; first, as an admin: " + d.App.Command("fabric edit --lease %v", kv.ReplicatedLease)
 	}
 	d.Found.add("lease", healthy, fix,
-		"unless the servers hold early elections, losing one can stop writes for %v, and %s with its lease of %v may lose its work; "+
-			"they announce none to this user, but embedded servers of release 0.7.0 hold them unannounced",
+		"unless the servers hold early elections, losing one can stop writes for %v, and %s with its lease of %v may lose its work "+
+			"(doctor finds no sign of early elections, but embedded servers of release 0.7.0 give none)",
 		replicas.MaxElectionTime, who, shortest)
 }

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// samplesPerServer is how many connections doctor opens for each server that it has found behind
+	// samplesPerServer is how many connections doctor opens for each server that it finds behind
 	// an address. A random load balancer then hides a second server in one of 1,024 runs.
 	samplesPerServer = 10
 	// samplingPeriod limits the time for which it does so.
