@@ -16,6 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/replicas"
 	"github.com/natsfabric/natsfabric/lock"
@@ -115,6 +116,13 @@ func keepWorking(t *testing.T, n *fabric.Node, work leasedWork) (stop func()) {
 	t.Cleanup(stop)
 	natstest.Eventually(t, "the work of "+string(n.PID()), began.Load)
 	return stop
+}
+
+// Package fabric spells out its default for its documentation.
+func TestEarlyRenewalsKnowTheDefaultLease(t *testing.T) {
+	if lease.DefaultLease != fabric.DefaultLease {
+		t.Errorf("lease.DefaultLease = %v, want %v", lease.DefaultLease, fabric.DefaultLease)
+	}
 }
 
 func TestEarlyRenewalsEndWithTheWork(t *testing.T) {
