@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// minReconnectDelay is where the backoff starts. With one address, nats.go waits even before its
-	// first attempt, and other members may declare this one failed after 100 ms.
+	// minReconnectDelay is where the backoff starts. With one address, nats.go waits even before
+	// its first attempt, and other members may declare this one failed after 100 ms.
 	minReconnectDelay = 5 * time.Millisecond
 	// reconnectWait caps the backoff while the lease may still be saved. The guarantees allow 0.5 s
 	// for reconnecting, and the handshake needs a part of that.

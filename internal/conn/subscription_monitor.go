@@ -53,7 +53,7 @@ const (
 	probeTimeout = 15 * time.Second
 	// errorHandlerDelay is how long nats.go gets to pass an error to its handler after a flush.
 	errorHandlerDelay = 50 * time.Millisecond
-	// lastErrorPollInterval applies to a borrowed connection, which does not have our error handler.
+	// lastErrorPollInterval applies to a borrowed connection, which lacks our error handler.
 	lastErrorPollInterval = time.Second
 )
 
@@ -239,7 +239,7 @@ func (m *SubscriptionMonitor) check(ctx context.Context) (complete bool) {
 	if !m.mayReconnect() || time.Now().Before(m.nextReconnect) {
 		return false
 	}
-	// The server tells neither its limit nor what it has refused, so only a reconnect can test that.
+	// The server names neither its limit nor what exceeds it, so only a reconnect can test that.
 	accepted := func(sub subscription) bool { return m.probe(ctx, sub) == nil }
 	if m.overLimit || slices.ContainsFunc(lost[:min(len(lost), maxProbesPerCheck)], accepted) {
 		m.reconnect()

@@ -55,13 +55,18 @@ func (a *App) NoteOutages(ctx context.Context, node *fabric.Node) (stop func()) 
 	ctx, cancel := context.WithCancel(ctx)
 	var telling sync.WaitGroup
 	telling.Go(func() {
+		var previous fabric.EventKind
 		for ev, err := range node.Events(ctx) {
+			// A node with two connections reports each, and with --verbose its log has them.
+			aboutConn := ev.Kind == fabric.Disconnected || ev.Kind == fabric.Reconnected
+			alreadyShown := aboutConn && (ev.Kind == previous || a.Opts.Verbose)
+			previous = ev.Kind
+
 			switch {
 			case err != nil:
 			case ev.Kind == fabric.Disconnected && isAuthError(ev.Err):
 				a.Note("disconnected, and the server refuses the credentials: trying again: %v", ev.Err)
-			case a.Opts.Verbose && (ev.Kind == fabric.Disconnected || ev.Kind == fabric.Reconnected):
-				// The node's log already shows it.
+			case alreadyShown:
 			case ev.Kind == fabric.Disconnected:
 				a.Note("disconnected: trying again until a server answers")
 			case ev.Kind == fabric.Lost:
