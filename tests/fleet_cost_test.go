@@ -31,6 +31,9 @@ type fleetCost struct {
 // the usual count, which -v prints.
 func TestFleetCost(t *testing.T) {
 	natstest.Long(t)
+	// The messages of a deploy vary by a third with the number of processors.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
+
 	for _, c := range []struct {
 		members             int
 		start, idle, deploy fleetCost
