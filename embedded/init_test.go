@@ -38,7 +38,13 @@ func TestInitForOneServer(t *testing.T) {
 	} {
 		natstest.Must(fabric.Join(testContext(t), cfg))(t).Leave(t.Context())
 	}
-	natstest.Dial(t, addr, natstest.Must(embedded.SystemUser(files.Server))(t))
+
+	// The first handshake loads the system's authorities, which under Wine can exceed its timeout.
+	systemUser := natstest.Must(embedded.SystemUser(files.Server))(t)
+	if first, err := nats.Connect(addr, systemUser); err == nil {
+		first.Close()
+	}
+	natstest.Dial(t, addr, systemUser)
 
 	if _, err := nats.Connect(addr, nats.RootCAs(files.Authority)); !errors.Is(err, nats.ErrAuthorization) {
 		t.Errorf("connect without a password: %v, want %v", err, nats.ErrAuthorization)
