@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"log/slog"
 	"net/url"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -144,9 +146,22 @@ func TestMonitorSurvivesRestart(t *testing.T) {
 	t.Parallel()
 	cfgs := memberConfigs(t)
 	cfgs[1].NoEarlyElections = true
+	file := filepath.Join(t.TempDir(), "nats.conf")
+	natstest.Check(t, os.WriteFile(file, []byte("max_connections: 100\n"), 0o600))
+	cfgs[0].Options = func(o *server.Options) { natstest.Check(t, o.ProcessConfigFile(file)) }
 	srvs := startAll(t, cfgs)
 	natstest.Check(t, srvs[0].Restart(testContext(t)))
 	natstest.Eventually(t, "a healthy server", func() bool { return srvs[0].Health() == nil })
+	natstest.Eventually(t, "heartbeats between n1 and n3", func() bool {
+		return embedded.CountHeartbeatReceivers(srvs[0]) == 1 && embedded.CountHeartbeatReceivers(srvs[2]) == 1
+	})
+
+	// A reload would remove the account of the heartbeats, so it must be refused.
+	reload := natstest.Must(connectAsSystem(t, srvs[0]).Request("$SYS.REQ.SERVER."+connect(t, srvs[0]).ConnectedServerId()+".RELOAD", nil, time.Minute))(t)
+	if !strings.Contains(string(reload.Data), `"error"`) {
+		t.Errorf("a reload gives %s, want an error", reload.Data)
+	}
+	put(t, createReplicatedBucket(t, connect(t, srvs[0])), "the clients' account has JetStream")
 
 	system := connectAsSystem(t, srvs[1])
 	reports := natstest.Must(system.SubscribeSync(embedded.ReportSubject))(t)
