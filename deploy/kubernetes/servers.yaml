@@ -44,6 +44,9 @@ spec:
             # The server saves its login here, for commands that you run with kubectl exec.
             - name: XDG_CACHE_HOME
               value: /tmp
+            # Without this, a server that copies a large stream from its peers exceeds its memory limit.
+            - name: GOMEMLIMIT
+              value: 1GiB
           ports:
             - {name: nats, containerPort: 4222}
             - {name: routes, containerPort: 6222}
@@ -59,7 +62,7 @@ spec:
             periodSeconds: 5
           resources:
             requests: {cpu: 100m, memory: 256Mi}
-            limits: {memory: 1Gi}
+            limits: {memory: 2Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
