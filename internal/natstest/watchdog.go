@@ -72,7 +72,7 @@ func (w watchdog) awaitHang(done <-chan struct{}) string {
 				"or lift the limit with %s=night", w.cpuLimit, sizeVariable)
 		}
 
-		// Collecting the stacks would slow a busy test down, and add to the memory that it measures.
+		// Collecting the stacks would slow a busy test down, and add to its allocations.
 		blockers := ""
 		if idle := cpuTime()-cpuBefore < w.interval/20; idle {
 			blockers = clockBlockers(allStacks())
