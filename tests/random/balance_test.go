@@ -2,6 +2,7 @@ package random
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -164,6 +165,7 @@ func joinGroup(a *actor) {
 func runTasks(a *actor) {
 	m, cfg := a.newMember()
 	cfg.NotReady = false
+	cfg.Restart = a.chance(60)
 	m.mayBeReady.Store(true)
 	if a.chance(50) {
 		cfg.OnAssign, cfg.OnRevoke, cfg.OnChange = nil, nil, nil
@@ -186,12 +188,19 @@ func runTasks(a *actor) {
 			if a.chance(20) {
 				a.fork(fabric.Held(ctx)).call("Task.Put", func(ctx context.Context) error { return task.Put(ctx, "key", a.newData()) })
 			}
+			if a.chance(10) {
+				a.fork(fabric.Held(ctx)).call("Task.Get", func(ctx context.Context) error { return errorOf(task.Get(ctx, "key")) })
+			}
 			if a.chance(80) {
 				<-ctx.Done()
 			}
 			return a.behave(ctx)
 		})
 	})
+
+	if cfg.Restart && (err == nil || errors.Is(err, errCallback)) {
+		failf("misleading error: a call has ended balance.Run of %s with %v, despite Restart", m.label, err)
+	}
 
 	// Run waits for the callbacks unless it panics, or could not join.
 	if started.Load() && err != errPanic {
