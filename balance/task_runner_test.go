@@ -67,7 +67,11 @@ func TestRunStartsNothingOnExpiredLease(t *testing.T) {
 		g := &Group{member: &member{reconciler: paused}}
 
 		var calls atomic.Int32
-		r := newTaskRunner(t.Context(), func(context.Context, *Task) error { calls.Add(1); return nil })
+		r := newTaskRunner(t.Context(), func(context.Context, *Task) error {
+			calls.Add(1)
+			time.Sleep(100 * time.Millisecond)
+			return nil
+		})
 		defer r.close()
 		go r.callUnderLease(&taskCall{task: g.newTask(t.Context(), 0, 1), scope: r.scope})
 
