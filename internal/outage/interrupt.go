@@ -48,9 +48,9 @@ func (c Call) explainInterruption(err error) error {
 	return &interruptedError{err, added}
 }
 
-// ReportsDeadline is errors.Is for context.DeadlineExceeded, but ignores a match that [Call.Explain]
-// has added. The command needs the difference, because an unanswered write has the exit code of a
-// failure, and scripts may rely on that.
+// ReportsDeadline is errors.Is for context.DeadlineExceeded, but ignores a match that
+// [Call.Explain] has added. The command needs the difference, because an unanswered write has the
+// exit code of a failure, and scripts may rely on that.
 func ReportsDeadline(err error) bool {
 	if _, interrupted := errors.AsType[*interruptedError](err); !interrupted {
 		return errors.Is(err, context.DeadlineExceeded)
