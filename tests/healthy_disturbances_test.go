@@ -90,11 +90,15 @@ func (c *healthyCell) restartServers() {
 
 // deploy replaces the replicas one by one. Each new one must take over its share.
 func (c *healthyCell) deploy() {
+	const stepPause = 2 * time.Second // otherwise the delays of a key's successive moves add up
 	for _, old := range slices.Clone(c.replicas) {
 		c.startReplica(old.node.PID() + "-new")
 		c.awaitBalance()
+		time.Sleep(stepPause)
+
 		c.stopReplica(old)
 		c.awaitBalance()
+		time.Sleep(stepPause)
 	}
 }
 

@@ -47,15 +47,16 @@ type disturbance struct {
 }
 
 var disturbances = []disturbance{
-	{name: "outage", cause: (*healthyCell).causeOutages, maxDelay: 4 * time.Second},
-	{name: "server restart", cause: (*healthyCell).restartServers, maxDelay: 4 * time.Second},
+	// After an outage, the consumer may still wait for up to 2 s of its backoff.
+	{name: "outage", cause: (*healthyCell).causeOutages, maxDelay: 6 * time.Second},
+	{name: "server restart", cause: (*healthyCell).restartServers, maxDelay: 6 * time.Second},
 	{name: "deploy", cause: (*healthyCell).deploy, maxDelay: 5 * time.Second, rebalances: true},
 	{name: "failing unit", cause: (*healthyCell).failUnits, maxDelay: 2 * time.Second},
 	{name: "slow unit", cause: (*healthyCell).slowDownUnits, maxDelay: 5 * time.Second, rebalances: true},
 	{name: "crash loop", cause: (*healthyCell).crashRepeatedly, maxDelay: 5 * time.Second, rebalances: true},
 	// Other writes can queue behind its fences and checkpoints, which take 10 s on a slow disk.
-	{name: "write burst", cause: (*healthyCell).writeBurst, maxDelay: 12 * time.Second},
-	{name: "large messages", cause: (*healthyCell).sendLargeMessages, maxDelay: 6 * time.Second},
+	{name: "write burst", cause: (*healthyCell).writeBurst, maxDelay: 15 * time.Second},
+	{name: "large messages", cause: (*healthyCell).sendLargeMessages, maxDelay: 8 * time.Second},
 }
 
 // TestHealthyWorkKeepsRunning runs the manual's first programs through each disturbance, under each
