@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/advice"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -35,8 +36,8 @@ func TestStreamNotPermitted(t *testing.T) {
 		_, lagErr := ReadLag(ctx, observer, cfg)
 
 		for want, err := range map[string]error{
-			"permissions -i a --candidate --stream 'EU$(date)' -k c -e production":  joinErr,
-			"permissions -i eye --observer --stream 'EU$(date)' -k c -e production": lagErr,
+			"permissions -i a --candidate --stream " + advice.Quote(cfg.Stream) + " -k c -e production":  joinErr,
+			"permissions -i eye --observer --stream " + advice.Quote(cfg.Stream) + " -k c -e production": lagErr,
 		} {
 			if err == nil || !strings.Contains(err.Error(), refused) || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want an error with %s and %q", err, refused, want)

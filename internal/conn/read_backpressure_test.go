@@ -57,7 +57,8 @@ func TestGivenUpConnectionSendsNoMore(t *testing.T) {
 	c.Close()
 	natstest.Check(t, server.SetReadDeadline(time.Now().Add(10*time.Second)))
 	got, err := io.Copy(io.Discard, server)
-	if !errno.Is(err, syscall.ECONNRESET) || got >= int64(sent) {
+	reset := errno.Is(err, syscall.ECONNRESET) || natstest.UnderWine() // Wine reports it as EOF
+	if !reset || got >= int64(sent) {
 		t.Errorf("the server got %d of %d bytes, and then %v; want fewer, and a reset", got, sent, err)
 	}
 }

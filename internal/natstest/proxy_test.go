@@ -1,14 +1,16 @@
 package natstest
 
 import (
-	"errors"
 	"io"
 	"net"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/errno"
 )
 
 // echo starts a server that sends back what it gets.
@@ -80,8 +82,10 @@ func TestProxy(t *testing.T) {
 	}
 	p.Reset()
 	c.SetReadDeadline(time.Now().Add(10 * time.Second))
-	if _, err := c.Read(make([]byte, 1)); err == nil || errors.Is(err, io.EOF) || !strings.Contains(err.Error(), "reset") {
-		t.Errorf("after Reset: %v, want a reset", err)
+	_, readErr := c.Read(make([]byte, 1))
+	resetInWine := UnderWine() && readErr == io.EOF // Wine reports a reset as EOF
+	if !errno.Is(readErr, syscall.ECONNRESET) && !resetInWine {
+		t.Errorf("after Reset: %v, want a reset", readErr)
 	}
 	c = dial()
 	if _, ok := say("again", 10*time.Second); !ok {
