@@ -36,8 +36,8 @@ func TestStreamNotPermitted(t *testing.T) {
 		_, lagErr := ReadLag(ctx, observer, cfg)
 
 		for want, err := range map[string]error{
-			"permissions -i a --candidate --stream " + advice.Quote(cfg.Stream) + " -k c -e production":  joinErr,
-			"permissions -i eye --observer --stream " + advice.Quote(cfg.Stream) + " -k c -e production": lagErr,
+			"permissions -i a --candidate --stream " + advice.Quote(stream) + " -k c -e production":  joinErr,
+			"permissions -i eye --observer --stream " + advice.Quote(stream) + " -k c -e production": lagErr,
 		} {
 			if err == nil || !strings.Contains(err.Error(), refused) || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want an error with %s and %q", err, refused, want)

@@ -116,7 +116,7 @@ var numberList, number = regexp.MustCompile(`^([ab] )?[0-9][-0-9, ]*$`), regexp.
 func wrongValues(v any) (all []any) {
 	switch v := v.(type) {
 	case json.Number:
-		return []any{0, -1, 1 << 62}
+		return []any{0, -1, int64(1) << 62}
 	case bool:
 		return []any{!v}
 	case string:

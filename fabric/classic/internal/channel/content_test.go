@@ -25,7 +25,7 @@ func TestContent(t *testing.T) {
 		{Content{}, []byte{0, 255}, []byte{0, 255}, 'b'},
 		{Content{}, nil, nil, 'n'},
 		{Content{}, true, true, '0'},
-		{Content{}, math.MinInt64, math.MinInt64, '1'},
+		{Content{}, math.MinInt, math.MinInt, '1'},
 		{Content{}, uint64(math.MaxUint64), uint64(math.MaxUint64), 'A'},
 		{Content{}, []float64{0.1, -1}, []float64{0.1, -1}, 'O'},
 		{Content{}, []string{"a", ""}, []string{"a", ""}, 'P'},
