@@ -58,7 +58,9 @@ func (c *healthyCell) awaitRenewalDue(r *serviceReplica) {
 		})
 		return time.Now()
 	}
-	time.Sleep(time.Second) // the renewal that follows a reconnect is out of step
+
+	// The renewals that follow a reconnect are out of step.
+	time.Sleep(2 * time.Second)
 	first := awaitRenewal()
 	interval := awaitRenewal().Sub(first)
 	time.Sleep(interval - 30*time.Millisecond)
