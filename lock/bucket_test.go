@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -109,7 +108,7 @@ func TestPrintedPermissionsCoverLocks(t *testing.T) {
 	context.AfterFunc(held.Context(), func() { release(t, held) })
 	natstest.Must(lock.Revoke(natstest.Within(t, time.Minute), b.node, "x"))(t)
 	held = successor(t, held, time.Minute, waiter)
-	if strings.Contains(s.Logs(), "Violation") {
+	if len(s.Violations()) > 0 {
 		t.Error("the server has denied something")
 	}
 	if _, err := lock.Revoke(natstest.Within(t, time.Minute), observer, "x"); !errors.Is(err, fabric.ErrPermission) || !held.Valid() {

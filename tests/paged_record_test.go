@@ -100,7 +100,7 @@ func TestOldPermissionsAllowNoPages(t *testing.T) {
 			}
 		}
 		// A write that the server refuses can take a second, so a process tries pages only once.
-		if got := strings.Count(s.Logs(), "Publish Violation"); got != i+1 {
+		if got := strings.Count(strings.Join(s.Violations(), ""), "Publish Violation"); got != i+1 {
 			t.Errorf("the server refused %d messages, want one from each process", got)
 		}
 		natstest.Check(t, term.Resign(natstest.Within(t, waitTimeout)))

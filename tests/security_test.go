@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -123,7 +122,7 @@ func (r *securedFabric) createBucket() {
 // checkNoViolations fails the test if the server's log reports a violation of permissions.
 func checkNoViolations(t *testing.T, s *natstest.Server) {
 	t.Helper()
-	if lines := regexp.MustCompile(`.*Violation.*`).FindAllString(s.Logs(), -1); len(lines) > 0 {
+	if lines := s.Violations(); len(lines) > 0 {
 		t.Errorf("the server refused %d times:\n%s", len(lines), lines)
 	}
 }

@@ -168,7 +168,7 @@ func TestGoneMembersBesideAnEarlierRelease(t *testing.T) {
 	for range 100 {
 		natstest.Must(narrow.Anycast(ctx, "stock", nil))(t)
 	}
-	if got := strings.Count(r.server.Logs(), "Violation"); got > 2 {
+	if got := len(r.server.Violations()); got > 2 {
 		t.Errorf("%d violations, want one of the replica and one of the caller:\n%s", got, r.server.Logs())
 	}
 }

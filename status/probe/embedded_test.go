@@ -52,5 +52,11 @@ func TestReadinessWaitsForTheEmbeddedServer(t *testing.T) {
 	check("/readyz", http.StatusServiceUnavailable, "not current")
 
 	srv.caughtUp = true
+	// The server is not ready while it creates the history, which Join does not wait for.
+	js := natstest.JetStream(t, natstest.Dial(t, "", nats.InProcessServer(srv)))
+	natstest.Eventually(t, "the history", func() bool {
+		_, err := js.Stream(ctx, "fab_c_production_history")
+		return err == nil && srv.Ready() == nil
+	})
 	check("/readyz", http.StatusOK, "ok")
 }
