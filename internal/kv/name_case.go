@@ -48,6 +48,12 @@ type CaseCheck struct {
 	Logger *slog.Logger
 }
 
+// CaseCheckSubjects returns the subjects that a [CaseCheck] may publish to. A user needs no
+// permission for them, because a check that is denied is skipped.
+func CaseCheckSubjects(bucket, domain string) []string {
+	return []string{API(domain) + "STREAM.NAMES", API(domain) + "CONSUMER.NAMES." + bucket + "_mail"}
+}
+
 // Fabric returns a [*CaseError] if the streams of the fabric with this bucket must not be created.
 func (c CaseCheck) Fabric(ctx context.Context, bucket string) error {
 	existing := c.listIfNeeded(ctx, c.listStreams)
