@@ -145,7 +145,8 @@ func TestHistoryOfPartitions(t *testing.T) {
 				shares = append(shares, e.Text)
 			}
 		}
-		want := []string{"halls: a has 64 of 64", "halls: a has 32, b has 32 of 64", "halls: a has 32 of 64", "halls: a has 64 of 64"}
+		// b keeps its share until its lease has expired, because the sign may be wrong.
+		want := []string{"halls: a has 64 of 64", "halls: a has 32, b has 32 of 64", "halls: a has 64 of 64"}
 		if !slices.Equal(shares, want) {
 			t.Errorf("history is %q\nwant %q", shares, want)
 		}
