@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -169,7 +170,7 @@ func (f *clusterFront) join(t *testing.T, pid fabric.PID) *fabric.Node {
 
 func (f *clusterFront) Dial(string, string) (net.Conn, error) {
 	c, err := f.link.Load().InProcessConn()
-	return threeReplicasConn{c}, err
+	return &threeReplicasConn{Conn: c}, err
 }
 
 // loseLeader freezes or crashes the server that has all connections and leads all streams.
@@ -193,10 +194,16 @@ func (f *clusterFront) loseLeader(frozen bool) (elect func()) {
 }
 
 // A threeReplicasConn tells its client that each stream has three replicas.
-type threeReplicasConn struct{ net.Conn }
+type threeReplicasConn struct {
+	net.Conn
+	tail []byte // the last bytes that were read, because a read can end within the field
+}
 
-func (c threeReplicasConn) Read(p []byte) (int, error) {
+func (c *threeReplicasConn) Read(p []byte) (int, error) {
+	const field = `"num_replicas":`
 	n, err := c.Conn.Read(p)
-	copy(p, bytes.ReplaceAll(p[:n], []byte(`"num_replicas":1`), []byte(`"num_replicas":3`)))
+	data := bytes.ReplaceAll(slices.Concat(c.tail, p[:n]), []byte(field+"1"), []byte(field+"3"))
+	copy(p, data[len(c.tail):])
+	c.tail = data[max(len(data)-len(field), 0):]
 	return n, err
 }
