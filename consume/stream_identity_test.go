@@ -3,6 +3,7 @@ package consume
 import (
 	"encoding/json"
 	"fmt"
+	"runtime"
 	"testing"
 	"time"
 
@@ -17,22 +18,14 @@ import (
 func (b *fixture) backupAndRestore(name string) {
 	b.t.Helper()
 	nc := b.js.Conn()
-	request := func(subject string, data []byte) []byte {
-		b.t.Helper()
-		reply := natstest.Must(nc.Request(subject, data, time.Minute))(b.t)
-		var status struct{ Error *jetstream.APIError }
-		if json.Unmarshal(reply.Data, &status) == nil && status.Error != nil {
-			b.t.Fatalf("%s: %v", subject, status.Error)
-		}
-		return reply.Data
-	}
 	before := natstest.Stream(b.t, b.js, name).CachedInfo().Created
 	sub := natstest.Must(nc.SubscribeSync(nats.NewInbox()))(b.t)
 	var snapshot struct {
 		Config json.RawMessage `json:"config"`
 		State  json.RawMessage `json:"state"`
 	}
-	reply := request("$JS.API.STREAM.SNAPSHOT."+name, fmt.Appendf(nil, `{"deliver_subject":%q,"no_consumers":true}`, sub.Subject))
+	options := fmt.Appendf(nil, `{"deliver_subject":%q,"no_consumers":true}`, sub.Subject)
+	reply := natstest.Must(requestAPI(nc, "$JS.API.STREAM.SNAPSHOT."+name, options))(b.t)
 	natstest.Check(b.t, json.Unmarshal(reply, &snapshot))
 	var chunks [][]byte // the last one is empty
 	for len(chunks) == 0 || len(chunks[len(chunks)-1]) > 0 {
@@ -44,16 +37,53 @@ func (b *fixture) backupAndRestore(name string) {
 	}
 	natstest.DeleteStream(b.t, b.js, name)
 	time.Sleep(time.Second)
-	var restore struct {
-		Subject string `json:"deliver_subject"`
+
+	// nats-server renames a directory that it may still have open, which Windows refuses.
+	config := natstest.Must(json.Marshal(snapshot))(b.t)
+	err := restoreStream(nc, name, config, chunks)
+	for try := 0; err != nil && runtime.GOOS == "windows" && try < 10; try++ {
+		_ = b.js.DeleteStream(b.t.Context(), name) // if the failed restore has left it
+		time.Sleep(time.Second)
+		err = restoreStream(nc, name, config, chunks)
 	}
-	natstest.Check(b.t, json.Unmarshal(request("$JS.API.STREAM.RESTORE."+name, natstest.Must(json.Marshal(snapshot))(b.t)), &restore))
-	for _, chunk := range chunks {
-		request(restore.Subject, chunk)
-	}
+	natstest.Check(b.t, err)
+
 	if natstest.Stream(b.t, b.js, name).CachedInfo().Created.Equal(before) {
 		b.t.Fatal("the restored stream has its old creation time, so the test shows nothing")
 	}
+}
+
+func restoreStream(nc *nats.Conn, name string, config []byte, chunks [][]byte) error {
+	reply, err := requestAPI(nc, "$JS.API.STREAM.RESTORE."+name, config)
+	if err != nil {
+		return err
+	}
+	var restore struct {
+		Subject string `json:"deliver_subject"`
+	}
+	if err := json.Unmarshal(reply, &restore); err != nil {
+		return err
+	}
+
+	for _, chunk := range chunks {
+		if _, err := requestAPI(nc, restore.Subject, chunk); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// requestAPI returns the reply of JetStream, or the error in it.
+func requestAPI(nc *nats.Conn, subject string, data []byte) ([]byte, error) {
+	reply, err := nc.Request(subject, data, time.Minute)
+	if err != nil {
+		return nil, err
+	}
+	var status struct{ Error *jetstream.APIError }
+	if json.Unmarshal(reply.Data, &status) == nil && status.Error != nil {
+		return nil, fmt.Errorf("%s: %w", subject, status.Error)
+	}
+	return reply.Data, nil
 }
 
 // A restored stream has a new creation time, but the same messages. The group continues where it was.
