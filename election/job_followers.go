@@ -142,9 +142,10 @@ func (w *followerWriter) refresh(ctx context.Context) bool {
 }
 
 func (w *followerWriter) write(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, followerTimeout)
-	defer cancel()
 	bucket := w.e.host.Session.Bucket()
+	ctx, cancel := bucket.WithStallTimeout(ctx, kv.ClassReport, followerTimeout)
+	defer cancel()
+
 	hold, err := w.e.host.Session.Held(ctx)
 	if err != nil {
 		return err

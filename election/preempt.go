@@ -7,6 +7,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -69,7 +70,7 @@ func (t *Term) assessPreemption() (record electionrecord.Preemption, now time.Ti
 }
 
 func (t *Term) storePreemption(record electionrecord.Preemption) error {
-	ctx, cancel := context.WithTimeout(t.ctx, preemptTimeout)
+	ctx, cancel := t.e.host.Session.Bucket().WithStallTimeout(t.ctx, kv.ClassValue, preemptTimeout)
 	defer cancel()
 	value, err := json.Marshal(record)
 	if err != nil {

@@ -2,6 +2,7 @@ package tests
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -15,6 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/lock"
 )
@@ -32,6 +34,8 @@ type slowFabric struct {
 	cancel context.CancelFunc
 	work   sync.WaitGroup
 	done   atomic.Int64 // the units of work that have succeeded
+
+	unsent atomic.Pointer[string] // the message about a write that timed out before its turn
 }
 
 func newSlowFabric(t *testing.T, s *natstest.Server, nodes int) *slowFabric {
@@ -39,7 +43,7 @@ func newSlowFabric(t *testing.T, s *natstest.Server, nodes int) *slowFabric {
 	for i := range nodes {
 		cfg := fabric.Config{
 			Cluster: "c", PID: fabric.PID(fmt.Sprint("n", i)), NATS: s.Link().Options(),
-			Logger: slog.New(slog.DiscardHandler),
+			Logger: natstest.OnLog(f.noteUnsentWrite),
 		}
 		node := natstest.Must(fabric.Join(t.Context(), cfg))(t)
 		t.Cleanup(func() { node.Leave(natstest.Within(t, time.Minute)) })
@@ -49,6 +53,14 @@ func newSlowFabric(t *testing.T, s *natstest.Server, nodes int) *slowFabric {
 	f.ctx, f.cancel = context.WithCancel(t.Context())
 	t.Cleanup(f.stop)
 	return f
+}
+
+func (f *slowFabric) noteUnsentWrite(r slog.Record) {
+	for attr := range r.Attrs {
+		if err, _ := attr.Value.Any().(error); errors.Is(err, kv.ErrNotSent) {
+			f.unsent.Store(&r.Message)
+		}
+	}
 }
 
 func (f *slowFabric) stop() {
@@ -204,6 +216,9 @@ func (f *slowFabric) checkBurst(start func(*slowFabric, int), units int) {
 	natstest.Check(t, bystander.Resign(natstest.Within(t, 2*time.Second)))
 	f.awaitDone(units)
 	took, busy := time.Since(began), time.Duration(f.disk.Stored())*burstWriteTime
+	if message := f.unsent.Load(); message != nil {
+		t.Errorf("waiting for its turn used up the timeout of a write: %s", *message)
+	}
 	f.stop()
 	time.Sleep(2 * fabric.DefaultLease) // replaced pages are deleted later
 	stopWatch()

@@ -30,7 +30,8 @@ type Throttle struct {
 type classState struct {
 	waiting  list.List // of chan slot, with capacity 1
 	inFlight int
-	// advancedAt is when a request that had waited in this queue last succeeded.
+	// advancedAt is when a request last succeeded that had waited in this queue, or for which this
+	// queue was waiting.
 	advancedAt time.Time
 }
 
@@ -116,8 +117,8 @@ func (t *Throttle) release(s slot, result outcome, ahead uint64) {
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if s.waited && result == succeeded {
-		t.classes[s.class].advancedAt = time.Now()
+	if result == succeeded {
+		t.noteAdvance(s)
 	}
 	delay := t.limit.end(s.sample, result, ahead, t.inFlight)
 	if delay > 0 {
@@ -127,12 +128,23 @@ func (t *Throttle) release(s slot, result outcome, ahead uint64) {
 	}
 }
 
+// noteAdvance records that the request of s has succeeded. That brings every queue closer to its
+// turn. The caller holds t.mu.
+func (t *Throttle) noteAdvance(s slot) {
+	for class := range classCount {
+		if state := &t.classes[class]; state.waiting.Len() > 0 || s.waited && class == s.class {
+			state.advancedAt = time.Now()
+		}
+	}
+}
+
 // hasSlotFor reports whether a request of class may be sent now. One slot beyond the limit is for
 // classes that have none. Otherwise requests that get no reply, such as denied ones, would block
-// all classes until they time out. The caller holds t.mu.
+// all classes until they time out. Releases always have a slot, because another node's work waits
+// for them. The caller holds t.mu.
 func (t *Throttle) hasSlotFor(class WriteClass) bool {
 	if t.classes[class].inFlight == 0 {
-		return t.inFlight <= t.limit.allowed
+		return class == ClassRelease || t.inFlight <= t.limit.allowed
 	}
 	return t.inFlight < t.limit.allowed
 }

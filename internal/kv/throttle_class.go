@@ -20,7 +20,7 @@ const (
 	ClassValue                            // runs of jobs, cursors, and checkpoints that are handed over
 	classCheckpoint                       // the checkpoints of a group's running work
 	classTermCheckpoint                   // those of leaders and jobs
-	classReport                           // reports and all other records
+	ClassReport                           // reports and all other records
 	classCount
 )
 
@@ -78,7 +78,7 @@ func classOf(ctx context.Context, key string) WriteClass {
 	case bucketkey.IsGroupValue(key), bucketkey.IsElectionValue(key):
 		return ClassValue
 	}
-	return classReport
+	return ClassReport
 }
 
 // WithStallTimeout is [WithClass] with a timeout that starts again while the class's queue

@@ -78,7 +78,7 @@ func TestClassOf(t *testing.T) {
 		bucketkey.Lock("1"):                            classLock,
 		bucketkey.GroupValue("g", "k"):                 ClassValue,
 		bucketkey.ElectionValue("e", "k"):              ClassValue,
-		bucketkey.JobFollower("a", "j"):                classReport,
+		bucketkey.JobFollower("a", "j"):                ClassReport,
 	} {
 		if got := classOf(t.Context(), key); got != want {
 			t.Errorf("classOf(%s) = %d, want %d", key, got, want)
@@ -98,7 +98,7 @@ func TestThrottleClassesTakeTurns(t *testing.T) {
 		defer startBurst(t.Context(), th, ClassRelease, 1000, took)()
 		defer startBurst(t.Context(), th, classCheckpoint, 1000, took)()
 
-		for _, class := range []WriteClass{classBypass, classClaim, classReport} {
+		for _, class := range []WriteClass{classBypass, classClaim, ClassReport} {
 			if got := requestIn(t.Context(), th, class, took); got > took {
 				t.Errorf("a request in class %d waited %v, want at most %v", class, got, took)
 			}
@@ -112,14 +112,19 @@ func TestThrottleKeepsASlotForOtherClasses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		th := NewThrottle()
 		defer startBurst(t.Context(), th, classCheckpoint, 10, time.Minute)()
-		if got := requestIn(t.Context(), th, ClassRelease, 0); got != 0 {
-			t.Errorf("a release waited %v, want 0", got)
+		if got := requestIn(t.Context(), th, classClaim, 0); got != 0 {
+			t.Errorf("a claim waited %v, want 0", got)
 		}
 
 		handover := make(chan struct{})
 		time.AfterFunc(time.Second, func() { close(handover) })
 		if got := requestIn(AsCheckpoint(t.Context(), handover), th, classCheckpoint, 0); got != time.Second {
 			t.Errorf("the last checkpoint waited %v, want the second until its handover", got)
+		}
+
+		defer startBurst(t.Context(), th, classClaim, 10, time.Minute)()
+		if got := requestIn(t.Context(), th, ClassRelease, 0); got != 0 {
+			t.Errorf("beside two blocked classes, a release waited %v, want 0", got)
 		}
 	})
 }
