@@ -65,7 +65,7 @@ func TestDuplicateNameIsUnhealthy(t *testing.T) {
 // The other servers restart while one is dead, and so forget its name. It can still be removed, and
 // a replacement under that name is not healthy.
 func TestRemovedNameIsUnhealthy(t *testing.T) {
-	natstest.Gate(t)
+	natstest.Slow(t)
 	t.Parallel()
 	cfgs := memberConfigs(t)
 	srvs := startAll(t, cfgs)

@@ -140,7 +140,7 @@ func smallCluster(t *testing.T) *nats.Conn {
 // The streams of one size migrate at the same time, because the servers wait 10 s when they scale a work
 // queue or an interest stream that has consumers.
 func TestMigrateOtherProgramsStreams(t *testing.T) {
-	natstest.Gate(t)
+	natstest.Slow(t)
 	t.Parallel()
 	for _, replicas := range []int{1, 3} {
 		t.Run(fmt.Sprint(replicas, " replicas"), func(t *testing.T) {

@@ -103,7 +103,7 @@ func deploySeries(fabric string, targets []scrapeTarget, interval time.Duration,
 // No rule fires for what a target shows just before it is removed, and a lasting problem keeps its alert
 // while the targets that report it come and go. Each symptom has a fabric of its own.
 func TestAlertRulesDuringDeploys(t *testing.T) {
-	natstest.Gate(t)
+	natstest.Slow(t)
 	t.Parallel()
 	var tests []fields
 	for plan, targets := range deployPlans() {

@@ -173,7 +173,7 @@ func (cr *clusterWorkload) finish() {
 
 // TestServersKilled kills each server of a cluster in turn, under load.
 func TestServersKilled(t *testing.T) {
-	natstest.Gate(t)
+	natstest.Slow(t)
 	t.Parallel()
 	c := natstest.StartProcesses(t, 3)
 	cr := newClusterWorkload(t, c)

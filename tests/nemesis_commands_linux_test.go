@@ -235,7 +235,7 @@ func (nm *commandNemesis) checkOverlaps() {
 // TestNemesisCommands is TestNemesis for the wrappers of fabric-node, and takes the same flags. Their commands take three seconds
 // to stop and leave a child behind, and no two of them may have one unit of work at the same time.
 func TestNemesisCommands(t *testing.T) {
-	natstest.Gate(t) // not parallel, because it checks how soon the fabric recovers
+	natstest.Slow(t) // not parallel, because it checks how soon the fabric recovers
 	natstest.Program(t, "flock", "install util-linux")
 	seed := cmp.Or(*nemesisSeed, uint64(time.Now().UnixNano()))
 	t.Logf("faults of this run: -nemesis.seed %d", seed)

@@ -40,7 +40,7 @@ type agingTest struct {
 // The fabric is measured when it is new, with deleted names and departures at two sizes, and then with
 // as many live names in addition.
 func TestAging(t *testing.T) {
-	natstest.Gate(t)
+	natstest.Slow(t)
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("XDG_STATE_HOME", t.TempDir())
 	signals := make(chan os.Signal, 1)

@@ -72,7 +72,7 @@ func newObserver(t *testing.T, nc *nats.Conn, domain string) *kv.Bucket {
 }
 
 func TestBulkCache(t *testing.T) {
-	natstest.Gate(t)
+	natstest.Slow(t)
 	for _, tt := range []struct {
 		name       string
 		leaf, bulk bool

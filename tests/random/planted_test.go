@@ -109,7 +109,7 @@ func plantedPlan(name string) plan {
 }
 
 func TestChecksFindPlantedBugs(t *testing.T) {
-	natstest.Gate(t)
+	natstest.Slow(t)
 	const seed = 7
 	program := childProgram(t)
 
