@@ -242,7 +242,10 @@ func useOperatorMode(t *testing.T, s *natstest.Server) (user nats.Option, setLim
 	return nats.UserJWTAndSeed(token, string(natstest.Must(userKey.Seed())(t))), func(limit int64) {
 		account.Limits.Subs = limit
 		store(account)
-		s.Reload(func(*server.Options) {})
+
+		// Lowering the limit by a reload would be a data race in nats-server.
+		srv := s.Running()
+		srv.UpdateAccountClaims(natstest.Must(srv.LookupAccount(account.Subject))(t), account)
 	}
 }
 

@@ -6,9 +6,12 @@ import "github.com/nats-io/nats-server/v2/server"
 func (s *Server) Reload(f func(*server.Options)) {
 	s.t.Helper()
 	s.Tune(f)
+	Check(s.t, s.Running().ReloadOptions(s.opts.Clone()))
+}
 
+// Running returns the current nats-server, which a restart replaces.
+func (s *Server) Running() *server.Server {
 	s.mu.Lock()
-	srv := s.srv
-	s.mu.Unlock()
-	Check(s.t, srv.ReloadOptions(s.opts.Clone()))
+	defer s.mu.Unlock()
+	return s.srv
 }
