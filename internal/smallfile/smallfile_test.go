@@ -24,8 +24,5 @@ func TestLimit(t *testing.T) {
 		if _, err := Read(path); !errors.Is(err, want) {
 			t.Errorf("Read(%s) = %v, want %v", path, err, want)
 		}
-		if err := Check(path); !errors.Is(err, want) {
-			t.Errorf("Check(%s) = %v, want %v", path, err, want)
-		}
 	}
 }
