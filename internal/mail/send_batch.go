@@ -276,11 +276,16 @@ func (s *Sender) reserveQuota(q *sendBatcher, b *outBatch) bool {
 			q.quotaRefresh = counted
 		}
 	}
-	if counted := q.quotaRefresh; counted != nil && q.batchQuota < n && (q.messages > maxUnbatchedMessages || b.flushTimer != nil) {
+
+	// Among many callers, waiting for the refresh costs less than a record for each message. A batch
+	// has a timer only if it was deferred, because there were many callers then.
+	manyCallers := q.messages > maxUnbatchedMessages || b.flushTimer != nil
+	if counted := q.quotaRefresh; counted != nil && q.batchQuota < n && manyCallers {
 		q.mu.Unlock()
 		<-counted
 		q.mu.Lock()
 	}
+
 	if q.batchQuota < n {
 		return false
 	}
