@@ -43,7 +43,9 @@ func (b *offlineBuffer) empty() bool { return len(b.packets) == 0 }
 // removeAll removes and returns everything.
 func (b *offlineBuffer) removeAll() []*packet {
 	all := b.packets
-	b.packets, b.n, b.bytes = nil, 0, 0
+	b.packets = nil
+	b.n = 0
+	b.bytes = 0
 	return all
 }
 

@@ -59,7 +59,9 @@ func (pub *Publisher) newStream(to string, st *streamState) (*Link, error) {
 	peer.open++
 	st.share.peer, st.keepaliveAt = peer, st.openedAt.Add(streamKeepaliveInterval)
 	l := pub.newLink(&Dest{PID: to, replyPrefix: pub.cfg.Subjects.Reply(pub.cfg.PID, to), OneWayKind: wire.KindSend})
-	l.dest.Subject, l.stream, l.win = pub.cfg.Subjects.Chunk(to, l.name), st, window.NewSender(wire.FirstStreamGrant)
+	l.dest.Subject = pub.cfg.Subjects.Chunk(to, l.name)
+	l.stream = st
+	l.win = window.NewSender(wire.FirstStreamGrant)
 	l.timer = newProbeTimer(st.openedAt)
 	return l, nil
 }
