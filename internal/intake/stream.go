@@ -59,7 +59,9 @@ func (l *Link) processStreamPart(a *Arrival) (more bool) {
 	}
 	s.crc = crc
 	defer s.readable.Set()
-	if !it.More && it.HasCRC && (s.err == nil || s.err == io.EOF) {
+	isEnd := !it.More && it.HasCRC            // an abort has no checksum
+	intact := s.err == nil || s.err == io.EOF // after io.EOF, the end is a retransmission
+	if isEnd && intact {
 		s.err = io.EOF
 		l.win.Pause() // withhold the ack, so that the writer waits until the reader closes the stream
 		return false
