@@ -26,11 +26,15 @@ type silenceRecord struct {
 }
 
 func parseSilence(e kv.Entry) (r silenceRecord, err error) {
-	err = parse(e, &r)
-	if err == nil && (r.Key != e.Key || r.SilentMS < 0 || r.SilentMS > 2*kv.MaxLease.Milliseconds()) {
-		err = &ForeignError{Key: e.Key}
+	if err := parse(e, &r); err != nil {
+		return r, err
 	}
-	return r, err
+
+	validDuration := r.SilentMS >= 0 && r.SilentMS <= 2*kv.MaxLease.Milliseconds()
+	if r.Key != e.Key || !validDuration {
+		return r, &ForeignError{Key: e.Key}
+	}
+	return r, nil
 }
 
 // adoptSilence continues the silence that another challenger has stored in e, if that is longer than the one that c has
