@@ -132,7 +132,10 @@ func (c *candidacy) run(ctx context.Context) {
 		at, answered := c.rank.Load()
 		st, session := c.router.host.Session.State()
 		if now := incarnation(st); holder.Token != h.Token || now != 0 && now != inc {
-			h, inc, due, wait = holder, now, true, standRetryDelay
+			h = holder
+			inc = now
+			due = true
+			wait = standRetryDelay
 		}
 		ranked := hasRegistered && at.token >= h.Token && at.inc == inc
 		switch {

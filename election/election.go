@@ -104,7 +104,9 @@ func (e *Election) Try(ctx context.Context) (_ *Term, err error) {
 // acquire campaigns with the policy p. If p has a Delay, the longer of that and the delay of this node's
 // rank applies.
 func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
-	p.Grace, p.Lasting, p.Priority = e.cfg.Grace, e.cfg.HoldOnSuspend, e.cfg.Priority
+	p.Grace = e.cfg.Grace
+	p.Lasting = e.cfg.HoldOnSuspend
+	p.Priority = e.cfg.Priority
 	p.WatchExit = e.cfg.Failover == Proof
 	router, err := routerOf(e.node, e.host)
 	if err != nil {
@@ -202,9 +204,11 @@ func (e *Election) leadOneTerm(ctx context.Context, t *Term, f func(context.Cont
 	t.leadCtx = ctx
 	defer context.AfterFunc(ctx, t.timer.ExpectFinish)()
 	err = work.Run(e.host.Work.Own(ctx), t.Context(), func(ctx context.Context) error { return t.callGuarded(ctx, f) })
-	// Valid checks the clock, so it notices an expired lease even if no timer has fired yet.
 	cause := context.Cause(t.Context())
-	held := ctx.Err() == nil && cause == nil && (e.cfg.HoldOnSuspend || t.Valid())
+	canceled := ctx.Err() != nil || cause != nil
+	// Valid checks the clock, so it notices an expired lease even if no timer has fired yet. With
+	// HoldOnSuspend, that only suspends the term.
+	held := !canceled && (e.cfg.HoldOnSuspend || t.Valid())
 	asked, to := t.handoverRequest()
 	t.resignAfterWork(ctx)
 	switch {

@@ -93,7 +93,10 @@ func (rec *jobRecord) decidePeriodic(now, called time.Time, period time.Duration
 	default:
 		return rec.periodRun(), false, nil
 	}
-	rec.Period, rec.Schedule, rec.Since, rec.Next = period, "", time.Time{}, time.Time{}
+	rec.Period = period
+	rec.Schedule = ""
+	rec.Since = time.Time{}
+	rec.Next = time.Time{}
 	return run, true, nil
 }
 

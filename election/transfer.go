@@ -172,7 +172,9 @@ func (e *Election) requestStepDown(ctx context.Context, now Leader, m controlMsg
 	if err != nil {
 		return Leader{}, e.publicError(err)
 	}
-	m.Name, m.Token, m.ID = e.cfg.Name, now.Token, nuid.Next()
+	m.Name = e.cfg.Name
+	m.Token = now.Token
+	m.ID = nuid.Next()
 	refused, forget := router.registerRequest(m.ID)
 	defer forget()
 
