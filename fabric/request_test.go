@@ -177,12 +177,13 @@ func TestForgedAnswers(t *testing.T) {
 	number, _, _ := strings.Cut(id, "-")
 	at := "fab.c1.test.r.a."
 	forged := []string{
-		"b", "b.x", "b.a" + nonce, "b.a012345" + id, "b.2a" + nonce + id, "b.z" + nonce + id,
+		"b", "b.x", "b.a" + nonce, "b.2a" + nonce + id, "b.z" + nonce + id,
 		"b.a" + nonce + number, "b.a" + nonce + id + "x", "b.q" + nonce + id, "b.s" + nonce + number,
 		"b.f" + nonce + id, "b.n" + nonce + id, "..a" + nonce + id,
 		// As an answer, but of another process or with another secret: no request
 		// to be found, so it is late, not invalid.
 		"c.a" + nonce + id, "_.a" + nonce + id, "b.a" + nonce + number + "-0123456789",
+		"b.a012345" + id, // for another node with this PID
 	}
 	for _, end := range forged {
 		natstest.Publish(t, raw, at+end, []byte("forged"))
@@ -202,7 +203,7 @@ func TestForgedAnswers(t *testing.T) {
 	if r := <-done; r.err != nil || string(r.m.Data) != "true" {
 		t.Errorf("Request = %+v, %v", r.m, r.err)
 	}
-	if got, want := a.Stats().Invalid, uint64(len(forged)-3); got < want-1 || got > want+1 {
+	if got, want := a.Stats().Invalid, uint64(len(forged)-4); got < want-1 || got > want+1 {
 		t.Errorf("Invalid = %d, want about %d", got, want)
 	}
 }

@@ -204,11 +204,12 @@ func TestBatchedRequestsForged(t *testing.T) {
 	for subject, data := range late {
 		natstest.Publish(t, raw, subject, data)
 	}
+	natstest.Publish(t, raw, at("b", "012345"), frame(right)) // valid, but for another node with this PID
 	invalid := []struct {
 		subject string
 		data    []byte
 	}{
-		{at("b", "012345"), frame(right)}, {at("_", nonce), frame(right)},
+		{at("_", nonce), frame(right)},
 		{at("b", nonce), []byte(`{"stream":"S","seq":1}`)},
 		{at("b", nonce), frame(wire.Item{Kind: wire.KindSend, ID: 1}, right)},
 		{at("b", nonce), frame(wire.Item{Kind: wire.KindRequest, ID: id, Secret: secret}, right)},
