@@ -9,7 +9,13 @@ import (
 )
 
 // IsUp reports whether a member of the cluster is up, as far as s knows.
-func IsUp(s *Server, name string) bool { return isUp(s.current().srv, name) }
+func IsUp(s *Server, name string) bool {
+	info, err := s.current().srv.Jsz(nil)
+	if err != nil || info.Meta == nil {
+		return true // unknown, so assume that it is up
+	}
+	return slices.ContainsFunc(info.Meta.Replicas, func(p *server.PeerInfo) bool { return p.Name == name && !p.Offline })
+}
 
 // PeerIDs returns the Raft ID that nats-server has given s, and the one that this package derives.
 func PeerIDs(s *Server) (actual, derived string) { return s.current().srv.Node(), peerID(s.Name()) }

@@ -265,7 +265,10 @@ func TestMigrateAll(t *testing.T) {
 	shutdown(t, srv)
 	sum := filepath.Join(dir, "jetstream", "$G", "streams", "BAD", "meta.sum")
 	natstest.Check(t, os.Rename(sum, sum+".kept"))
-	check("$G/BAD", "log")
+	natstest.Check(t, os.WriteFile(sum, []byte("damaged"), 0o600))
+	for range 2 { // the first attempt must leave the stream in place
+		check("$G/BAD", "log")
+	}
 	natstest.Check(t, os.Rename(sum+".kept", sum))
 	if names, err := embedded.Migrate(ctx, dir, dest, 1); err != nil || len(names) != 2 {
 		t.Errorf("Migrate of what is whole again = %v, %v, want two streams", names, err)
