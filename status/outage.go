@@ -4,17 +4,25 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"sync"
+	"time"
 
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/conn"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/outage"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// An OutageError means that the fabric cannot be read, because its bucket has no leader. That lasts a few seconds while the
-// servers of a cluster elect one, and otherwise until the Problem is fixed.
+// An OutageError means that the fabric cannot be read, because its bucket has no leader, or JetStream does not reply although
+// its server does. That lasts a few seconds while the servers of a cluster elect a leader, and otherwise until the Problem is fixed.
 type OutageError struct {
-	// Problem has the code [CodeNATSNoQuorum] or [CodeNATSStorageFull]. Servers that have reached their storage limit look
-	// like servers without a quorum for the first seconds.
+	// Problem has the code [CodeNATSNoQuorum] or [CodeNATSStorageFull], or for a standalone server [CodeNATSWritesHang].
+	// Servers that have reached their storage limit look like servers without a quorum for the first seconds.
 	Problem Problem
 
 	err error
@@ -23,13 +31,50 @@ type OutageError struct {
 func (e *OutageError) Error() string { return e.Problem.Text + ": " + e.Problem.Fix }
 func (e *OutageError) Unwrap() error { return e.err }
 
-// explainOutage returns an OutageError if err says that the bucket has no leader, and otherwise err.
+// explainOutage returns an OutageError if err says that the bucket has no leader or that JetStream
+// is silent, and otherwise err.
 func (r *reader) explainOutage(ctx context.Context, err error) error {
-	if !errors.Is(err, kv.ErrNoLeader) {
+	var cause stallCause
+	switch {
+	case errors.Is(err, kv.ErrNoLeader):
+		cause = stallCauses[r.bucket.WhyNoLeader(ctx)]
+	case !errors.Is(err, errJetStreamSilent):
 		return err
+	case r.control.NC.ConnectedClusterName() == "":
+		cause = stallCause{CodeNATSWritesHang, "JetStream does not reply, as when its disk is full or faulty", stallCauses[kv.Unanswered].fix}
+	default:
+		// Members turn JetStream off when their disks are full. The code is the one that the fabric's
+		// processes report then, so that an alert does not alternate between two.
+		cause = stallCause{CodeNATSNoQuorum, "JetStream does not reply, as when most servers are down or their disks are full", stallCauses[kv.Unserved].fix}
 	}
-	cause := stallCauses[r.bucket.WhyNoLeader(ctx)]
 	return &OutageError{Problem{Code: cause.code, Severity: Critical, Text: cause.text, Fix: cause.fix}, err}
+}
+
+// errJetStreamSilent means that a request to JetStream has timed out while the server replied to a ping.
+var errJetStreamSilent = errors.New("the server replies, but JetStream does not")
+
+// pingDelay is how long a request to JetStream may take before the server is pinged. It leaves most of
+// the shortest timeout of a request for the reply.
+const pingDelay = 250 * time.Millisecond
+
+// readOpenRecord reads the record that every bucket has. A timeout wraps errJetStreamSilent, unless
+// this process's connection or permissions can be its cause. The ping is concurrent, because the
+// request may use up all the time of ctx.
+func (r *reader) readOpenRecord(ctx context.Context) (kv.Entry, error) {
+	var serverReplied bool
+	var wg sync.WaitGroup
+	ping, stopPing := context.WithTimeout(ctx, snapshotTimeout)
+	wg.Go(func() { serverReplied = pause.For(ping, pingDelay) == nil && conn.Flush(ping, r.control.NC) == nil })
+
+	e, err := r.bucket.Get(ctx, bucketkey.Open)
+	stopPing()
+	wg.Wait()
+
+	denied := errors.Is(r.control.NC.LastError(), nats.ErrPermissionViolation)
+	if errors.Is(err, context.DeadlineExceeded) && serverReplied && !denied {
+		return e, fmt.Errorf("%w: %w", errJetStreamSilent, err)
+	}
+	return e, err
 }
 
 // outageCode returns the code of an OutageError in err, or "".

@@ -3,6 +3,7 @@ package status_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -53,6 +54,30 @@ func TestLostReplicaIsAProblemOfItsServer(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestHoldIsAProblemOfTheDisk(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		node := join(t, s.Link(), "a", func(c *fabric.Config) { c.Mailbox.On = true })
+		js := natstest.JetStream(t, s.Connect())
+		for _, name := range []string{"fab_shop_production_mail", "fab_shop_production_dead"} {
+			cfg := natstest.Stream(t, js, name).CachedInfo().Config
+			cfg.MaxBytes = 1
+			cfg.Metadata = map[string]string{"natsfabric_held": "server 1048576"}
+			natstest.UpdateStream(t, js, cfg)
+		}
+
+		problems := natstest.Must(status.Read(t.Context(), status.Config{Node: node}))(t).Problems
+		if len(problems) != 1 {
+			t.Fatalf("the problems = %s, want one", text(t, problems))
+		}
+		if got, want := problems[0].Code, status.CodeBucketFilling; got != want {
+			t.Errorf("the code = %s, want %s", got, want)
+		}
+		if got := problems[0].Text; !strings.Contains(got, "disk") {
+			t.Errorf("the text = %q, want it to name the disk", got)
+		}
+	})
 }
 
 func TestAlertRulesForReplicas(t *testing.T) {

@@ -19,7 +19,7 @@ func (s *Store) warnOfStreamLimits(stored jetstream.StreamConfig) {
 	want, edit := s.cfg.Requested, "nats stream edit "+stored.Name
 	warnIfIgnored(s, "Quota", int64(want.Quota), stored.MaxMsgsPerSubject, edit)
 	warnIfIgnored(s, "Age", want.Age, stored.MaxAge, edit)
-	if _, lowered := stored.Metadata[diskLimitedKey]; !lowered {
+	if !OnHold(stored) {
 		warnIfIgnored(s, "Bytes", want.Bytes, stored.MaxBytes, edit)
 	}
 }
