@@ -123,7 +123,7 @@ func TestHints(t *testing.T) {
 		{fabric.ErrConnect, "--embedded"},
 		{fabric.ErrConnect, "-s URL"},
 		{fabric.ErrNoJetStream, "nats-server -js"},
-		{fabric.ErrOldServer, "2.15.3"},
+		{fabric.ErrOldServer, "2.15.4"},
 		{fabric.ErrNoPeer, "fabric-node member list -k shop -e dev"},
 		{fabric.ErrUnreachable, "fabric-node member list -k shop -e dev"},
 		{&fabric.PIDInUseError{PID: "x"}, "--pid"},

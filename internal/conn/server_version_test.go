@@ -12,3 +12,14 @@ func TestFlaws(t *testing.T) {
 		}
 	}
 }
+
+func TestCanLoseStreams(t *testing.T) {
+	for version, want := range map[string]bool{
+		"2.12.15": true, "2.14.10": true, "2.14.11": false, "2.15.0": true, "2.15.3": true, "2.15.4": false,
+		"2.16.0": false, "3.0.0": false, "dev": false,
+	} {
+		if got := CanLoseStreams(version); got != want {
+			t.Errorf("CanLoseStreams(%q) = %t, want %t", version, got, want)
+		}
+	}
+}
