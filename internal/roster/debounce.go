@@ -34,7 +34,8 @@ type debounce struct {
 func (d *debounce) deadline() time.Time {
 	times := time.Duration(d.burstFactor)
 	end, last := d.changed.Add(times*d.quiet), d.opened.Add(times*d.ceiling)
-	if d.followUp || d.small || d.afterIdle && d.burstFactor == 1 {
+	loneChange := d.afterIdle && d.burstFactor == 1 // in a burst, more joins are about to follow
+	if d.followUp || d.small || loneChange {
 		end = d.changed.Add(d.quiet / 10)
 	} else if end.Before(d.expectedBy) {
 		end = d.expectedBy
@@ -49,7 +50,9 @@ func (d *debounce) deadline() time.Time {
 // expected. If any member has gone, the wait is not lengthened, because a departure must not wait for
 // joins.
 func (d *debounce) adaptToJoins(before *View, c *Membership) {
-	d.small, d.burstFactor, d.expectedBy = false, 1, time.Time{}
+	d.small = false
+	d.burstFactor = 1
+	d.expectedBy = time.Time{}
 	all := len(c.Members) + c.Expected
 	came := all - len(before.Members)
 	if came < burstSize && (all > maxUndelayedMembers || c.Plan != nil) {

@@ -51,7 +51,15 @@ func Steps(from, to *View, changed func(old, m *Member) bool) iter.Seq[Step] {
 			} else if changed(old, m) && !yield(Step{Kind: Changed, Member: m}) {
 				return
 			}
-			if is && !was && !yield(Step{Kind: Suspected, Member: m}) || was && !is && !yield(Step{Kind: Found, Member: m}) {
+
+			if is == was {
+				continue
+			}
+			kind := Found
+			if is {
+				kind = Suspected
+			}
+			if !yield(Step{Kind: kind, Member: m}) {
 				return
 			}
 		}

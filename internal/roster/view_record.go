@@ -44,7 +44,9 @@ func (v *View) unpack() error {
 		return err
 	}
 	a, err := decodeAnnouncement(data)
-	v.Members, v.Gone, v.Packed = a.Set, a.Gone, nil
+	v.Members = a.Set
+	v.Gone = a.Gone
+	v.Packed = nil
 	return err
 }
 

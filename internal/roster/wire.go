@@ -107,7 +107,11 @@ func decodeAnnouncement(data []byte) (a announcement, err error) {
 	if r.byte() != wireVersion {
 		return a, errWire
 	}
-	a.Epoch, a.Prev, a.After, a.Token, a.PID = r.uint(), r.uint(), r.uint(), r.uint(), r.string()
+	a.Epoch = r.uint()
+	a.Prev = r.uint()
+	a.After = r.uint()
+	a.Token = r.uint()
+	a.PID = r.string()
 	a.Kind, a.Units = r.string(), r.int32()
 	if n := r.count(8); n > 0 {
 		a.Set = make([]*Member, n)
@@ -119,7 +123,10 @@ func decodeAnnouncement(data []byte) (a announcement, err error) {
 		}
 		m := &few[0]
 		a.Set[i], few = m, few[1:]
-		m.PID, m.Inc, m.Host, m.Since = r.string(), r.uint(), r.string(), r.time()
+		m.PID = r.string()
+		m.Inc = r.uint()
+		m.Host = r.string()
+		m.Since = r.time()
 		if n := r.count(2); n > 0 {
 			m.Meta = make(map[string]string, n)
 			for range n {
@@ -141,7 +148,9 @@ func decodeAnnouncement(data []byte) (a announcement, err error) {
 		d := &a.Gone[i]
 		d.PID, d.Inc = r.string(), r.uint()
 		how := r.byte()
-		d.Failed, d.By, d.Strikes = how&1 != 0, Sign(how>>1), r.int32()
+		d.Failed = how&1 != 0
+		d.By = Sign(how >> 1)
+		d.Strikes = r.int32()
 	}
 	if n := r.count(2); n > 0 {
 		a.Suspects = make(map[string]uint64, n)
@@ -182,16 +191,26 @@ func (r *wireReader) readReports(members []*Member) {
 func (r *wireReader) ask() (a Request) {
 	if flags := r.byte(); flags != 0 {
 		a = Request{Passive: flags&2 != 0, Idle: flags&4 != 0}
-		a.Workers, a.Weight, a.Parts = r.int32(), r.int32(), r.int32()
-		a.Zone, a.Kind, a.Membership = r.string(), r.string(), r.uint()
+		a.Workers = r.int32()
+		a.Weight = r.int32()
+		a.Parts = r.int32()
+		a.Zone = r.string()
+		a.Kind = r.string()
+		a.Membership = r.uint()
 	}
 	return a
 }
 
 func (r *wireReader) given() (g Assignment) {
 	if flags := r.byte(); flags != 0 {
-		g.Away, g.Refused, g.Evicted, g.Probation = flags&2 != 0, flags&4 != 0, flags&8 != 0, flags&16 != 0
-		g.Slots, g.Revoking, g.RevokedAt, g.Strikes = r.string(), r.string(), r.uint(), r.int32()
+		g.Away = flags&2 != 0
+		g.Refused = flags&4 != 0
+		g.Evicted = flags&8 != 0
+		g.Probation = flags&16 != 0
+		g.Slots = r.string()
+		g.Revoking = r.string()
+		g.RevokedAt = r.uint()
+		g.Strikes = r.int32()
 	}
 	return g
 }
