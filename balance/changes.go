@@ -135,13 +135,17 @@ func (g *Group) snapshot(before *viewSnapshot) *viewSnapshot {
 	nodes, s.nodesChanged = inside.Host(g.node).Members.View()
 	suspects := suspects(group, nodes, before.view.Suspects)
 	if group == before.base && maps.Equal(suspects, before.view.Suspects) {
-		s.base, s.view, s.placed = group, before.view, before.placed
+		s.base = group
+		s.view = before.view
+		s.placed = before.placed
 		return s
 	}
 	v := *group
 	v.Suspects = suspects
 	placed, _ := placements(g.selfPID(), group)
-	s.base, s.view, s.placed = group, &v, byPID(placed)
+	s.base = group
+	s.view = &v
+	s.placed = byPID(placed)
 	return s
 }
 

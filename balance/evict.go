@@ -50,7 +50,9 @@ func (t *memberTracker) markEvicted(m *roster.Member, w memberrecord.Record, vie
 	if old := view.members[w.PID]; !known && old != nil && old.Evicted {
 		x = eviction{Inc: old.Inc, Node: old.Since}
 	}
-	m.Evicted = x.Inc != 0 && (x.Inc == w.Inc || !w.Since.IsZero() && x.Node.Equal(w.Since))
+	restored := x.Inc == 0                                 // or never evicted
+	sameNode := !w.Since.IsZero() && x.Node.Equal(w.Since) // even if it has lost its lease since
+	m.Evicted = !restored && (x.Inc == w.Inc || sameNode)
 	m.Since = time.Time{}
 	if m.Evicted {
 		m.Since = w.Since
@@ -124,7 +126,14 @@ func setEvicted(ctx context.Context, node *fabric.Node, group string, pid fabric
 			progress(left)
 		}
 		last = left
-		return !ok || m.Evicted == evicted && (left == 0 || !evicted), nil, nil
+
+		switch {
+		case !ok: // the member has gone, so there is nothing to wait for
+			return true, nil, nil
+		case evicted:
+			return m.Evicted && left == 0, nil, nil
+		}
+		return !m.Evicted, nil, nil
 	})
 	if err != nil {
 		return fmt.Errorf("balance: evict %s: %w", pid, err)

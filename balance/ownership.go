@@ -40,7 +40,9 @@ func (o *ownership) applyView(v *roster.View) (lost placement.Set) {
 		// the partitions of this PID's previous membership.
 		granted = granted.Intersect(o.allowed)
 	}
-	o.epoch, o.allowed, o.revokedAt = v.Epoch, granted, self.RevokedAt
+	o.epoch = v.Epoch
+	o.allowed = granted
+	o.revokedAt = self.RevokedAt
 	o.revoking = placement.Set(self.Revoking)
 	lost = o.held.Without(o.allowed)
 	o.held = o.held.Intersect(o.allowed)

@@ -79,7 +79,9 @@ func (l *failureLog) add(ctx context.Context, task *Task, err error, delay time.
 // flush ends the interval, and logs how many failures it has omitted.
 func (l *failureLog) flush() {
 	l.mu.Lock()
-	omitted, task, err := l.count-maxFailureLines, l.lastTask, l.lastErr
+	omitted := l.count - maxFailureLines
+	task := l.lastTask
+	err := l.lastErr
 	if l.interval != nil {
 		l.interval.Stop()
 	}
