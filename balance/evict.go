@@ -42,6 +42,13 @@ func parseEviction(e kv.Entry) (x eviction, ok bool) {
 	return x, err == nil && x.Key == e.Key && e.Key != "" && x.PID != ""
 }
 
+// appliesTo reports whether the member with the record w is evicted.
+func (ev eviction) appliesTo(w memberrecord.Record) bool {
+	restored := ev.Inc == 0                                 // or never evicted
+	sameNode := !w.Since.IsZero() && ev.Node.Equal(w.Since) // even if it has lost its lease since
+	return !restored && (ev.Inc == w.Inc || sameNode)
+}
+
 // markEvicted sets whether m, whose record is w, is evicted. The newest eviction of the PID decides or, if
 // that has expired, the previous view. For that fallback, the view also stores when the node of an evicted
 // member joined.
@@ -50,9 +57,7 @@ func (t *memberTracker) markEvicted(m *roster.Member, w memberrecord.Record, vie
 	if old := view.members[w.PID]; !known && old != nil && old.Evicted {
 		x = eviction{Inc: old.Inc, Node: old.Since}
 	}
-	restored := x.Inc == 0                                 // or never evicted
-	sameNode := !w.Since.IsZero() && x.Node.Equal(w.Since) // even if it has lost its lease since
-	m.Evicted = !restored && (x.Inc == w.Inc || sameNode)
+	m.Evicted = x.appliesTo(w)
 	m.Since = time.Time{}
 	if m.Evicted {
 		m.Since = w.Since
@@ -65,7 +70,8 @@ func (t *memberTracker) markEvicted(m *roster.Member, w memberrecord.Record, vie
 // end it.
 //
 // Evict returns when the view shows that the member has nothing left. In a strict mode that waits until the
-// member has stopped the work, or its lease has expired. If progress is not nil, it is called whenever the
+// member has stopped the work, or its lease has expired. Evict also returns if another process has
+// taken the member's place under its PID. If progress is not nil, it is called whenever the
 // remaining number changes.
 //
 // node need not be in the group, and may be passive. If pid is not in the group, the error wraps
@@ -103,12 +109,12 @@ func setEvicted(ctx context.Context, node *fabric.Node, group string, pid fabric
 	}
 	x := eviction{Key: bucketkey.Eviction(group, string(pid)), PID: string(pid), Since: time.Now().UTC(), Nonce: nuid.Next()}
 	if evicted {
-		e, err := host.Session.Bucket().Get(ctx, memberrecord.Key(group, x.PID))
+		w, err := readRecord(ctx, host.Session.Bucket(), group, x.PID)
 		if err != nil {
 			return fmt.Errorf("balance: evict %s: %w", pid, err)
 		}
 		x.Inc = m.Inc
-		if w, ok := memberrecord.Parse(e); ok && w.Inc == m.Inc {
+		if w.Inc == m.Inc {
 			x.Node = w.Since
 		}
 	}
@@ -130,15 +136,27 @@ func setEvicted(ctx context.Context, node *fabric.Node, group string, pid fabric
 		switch {
 		case !ok: // the member has gone, so there is nothing to wait for
 			return true, nil, nil
-		case evicted:
-			return m.Evicted && left == 0, nil, nil
+		case !evicted:
+			return !m.Evicted, nil, nil
+		case !m.Evicted && m.Inc != x.Inc: // the member has restarted, or has rejoined after a lost lease
+			w, err := readRecord(ctx, host.Session.Bucket(), group, x.PID)
+			return err == nil && !x.appliesTo(w), nil, err
 		}
-		return !m.Evicted, nil, nil
+		return m.Evicted && left == 0, nil, nil
 	})
 	if err != nil {
 		return fmt.Errorf("balance: evict %s: %w", pid, err)
 	}
 	return nil
+}
+
+// readRecord returns the member record of a PID, or the zero record if it has no valid one.
+func readRecord(ctx context.Context, b *kv.Bucket, group, pid string) (memberrecord.Record, error) {
+	e, err := b.Get(ctx, memberrecord.Key(group, pid))
+	if w, ok := memberrecord.Parse(e); ok {
+		return w, err
+	}
+	return memberrecord.Record{}, err
 }
 
 // write stores ev in place of any earlier eviction of the PID.

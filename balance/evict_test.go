@@ -125,3 +125,19 @@ func TestEvictionOutlastsItsRecord(t *testing.T) {
 		}
 	}
 }
+
+// The member crashes before it has released anything, and the next view has its successor. The
+// eviction does not apply to that process, so there is nothing left to wait for.
+func TestEvictReturnsWhenTheProcessRestarts(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		cfg := Config{Mode: StrictIndex, Partitions: 2, Settle: MaxSettle}
+		joinGroup(t, s, "a", cfg)
+		b, operator := joinGroup(t, s, "b", cfg), nodeOn(t, s.Link(), "operator", passive)
+		time.Sleep(5 * time.Second)
+
+		b.link.Cut()
+		evicted := natstest.Go(func() error { return Evict(within(t, 4*ttl), operator, "g", "b", nil) })
+		joinGroup(t, s, "b", cfg)
+		natstest.Check(t, natstest.AwaitWithin(t, time.Minute, "Evict", evicted))
+	})
+}
