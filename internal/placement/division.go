@@ -29,20 +29,30 @@ type Part struct {
 
 // DivisionOf returns the division that a group's view describes.
 func DivisionOf(v *roster.View) Division {
+	return DivisionAmong(v, func(*roster.Member) bool { return true })
+}
+
+// DivisionAmong is DivisionOf for an outdated view, of whose members only some are still present.
+// They keep their indices and the total, so nobody holds the indices of the others.
+func DivisionAmong(v *roster.View, present func(*roster.Member) bool) Division {
 	k := ParseKind(v.Kind)
-	d := Division{Epoch: v.Epoch, Partitions: k.Partitioned, PerZone: k.PerZone, Strict: k.Strict(), Parts: make([]Part, len(v.Members))}
+	d := Division{Epoch: v.Epoch, Partitions: k.Partitioned, PerZone: k.PerZone, Strict: k.Strict(), Parts: make([]Part, 0, len(v.Members))}
 	listed := k.Partitioned || k.ListsIndices()
 	if listed {
 		d.Total = v.Units
 	}
 	type zone struct{ assigned, held []Set }
 	zones := map[string]zone{}
-	for i, m := range v.Members { // sorted by PID
+	for _, m := range v.Members { // sorted by PID
 		has := Set(m.Slots).Union("") // normalizes text that is no valid set
 		if !listed {
 			has = Range(NextRange(Workers(m), &d.Total))
 		}
-		d.Parts[i] = Part{PID: m.PID, Incarnation: m.Inc, Zone: m.Zone, Standing: StandingOf(m).String(), Indices: string(has), Count: has.Count()}
+		if !present(m) {
+			continue
+		}
+
+		d.Parts = append(d.Parts, Part{PID: m.PID, Incarnation: m.Inc, Zone: m.Zone, Standing: StandingOf(m).String(), Indices: string(has), Count: has.Count()})
 		if m.Passive {
 			continue
 		}
