@@ -76,3 +76,29 @@ func TestObserveBesideTheCoordinator(t *testing.T) {
 		}
 	})
 }
+
+// A command that runs in a member's pod inherits its PID. That member also coordinates the group.
+func TestPassiveNodeWithAMembersPID(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		cfg := Config{Partitions: 2, Mode: StrictIndex}
+		cfg.OnRequest = func(context.Context, *fabric.Message) ([]byte, error) { return nil, nil }
+		joinGroup(t, s, "a", cfg)
+		joinGroup(t, s, "b", cfg)
+		command := nodeOn(t, s.Link(), "a", passive)
+		g := natstest.Must(Observe(t.Context(), command, Config{Group: "g"}))(t)
+		checkOwner := func(when string, want fabric.PID) {
+			t.Helper()
+			reply := natstest.Must(g.Request(within(t, time.Second), "a", nil))(t) // in partition 0
+			if reply.From != want {
+				t.Errorf("%s: the reply is from %s, want %s", when, reply.From, want)
+			}
+		}
+
+		checkOwner("at first", "a")
+		natstest.Check(t, Evict(within(t, time.Second), command, "g", "a", nil))
+		checkOwner("after a was evicted", "b")
+		natstest.Check(t, Restore(within(t, time.Second), command, "g", "a"))
+		natstest.Check(t, Evict(within(t, time.Second), command, "g", "b", nil))
+		checkOwner("after b was evicted", "a")
+	})
+}
