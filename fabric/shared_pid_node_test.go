@@ -108,6 +108,12 @@ func (r *recorder) add(from fabric.PID, data []byte) {
 	r.received = append(r.received, fmt.Sprintf("%s: %s", from, label))
 }
 
+func (r *recorder) hasReceived() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.received) > 0
+}
+
 // take waits for what is in flight, and returns what has arrived since its last call.
 func (r *recorder) take() []string {
 	time.Sleep(time.Second)
