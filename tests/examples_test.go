@@ -23,10 +23,10 @@ import (
 	"github.com/natsfabric/natsfabric/internal/permission"
 )
 
-// examples are the programs in examples/ that have no test of their own, and what a user does with each.
+// examples are the programs in examples/ that run as real processes, and what a user does with each.
 var examples = map[string]func(*testing.T, example){
-	"carts": runCarts, "cluster": runCluster, "jobs": runJobs, "nightly": runNightly, "secure": runSecure,
-	"sendfile": runSendFile, "shards": runShards, "watch": runWatch,
+	"carts": runCarts, "cluster": runCluster, "gateway": runGateway, "jobs": runJobs, "nightly": runNightly,
+	"secure": runSecure, "sendfile": runSendFile, "shards": runShards, "watch": runWatch,
 }
 
 // An example is a program that is built, and its environment.
@@ -101,39 +101,6 @@ func runCarts(t *testing.T, e example) {
 	b.stop()
 	fill(c)
 	c.stop()
-}
-
-// The leader's host fails, and another replica continues from the stored count.
-func runCluster(t *testing.T, e example) {
-	c := newServerCluster(t)
-	replicas := map[*serverHost]*process{}
-	for _, h := range c.hosts {
-		replicas[h] = e.start("-credentials", c.secret("server.json"), "-routes", c.routes(), "-store", h.store,
-			"-addr", h.addr, "-listen", h.route, "-http", h.http)
-		h.process = replicas[h].childProcess
-		c.awaitProbe(h, "/livez")
-	}
-	c.awaitReady()
-
-	awaitLeader := func() *process {
-		i := -1
-		natstest.Eventually(t, "a leader", func() bool {
-			time.Sleep(probeInterval)
-			i = slices.IndexFunc(c.hosts, func(h *serverHost) bool { return h.probe("/leader?election=counter") == nil })
-			return i >= 0
-		})
-		return replicas[c.hosts[i]]
-	}
-	first := awaitLeader()
-	first.awaitOutput("count 2 ")
-	first.kill()
-
-	second := awaitLeader()
-	second.awaitOutput("in term ")
-	second.stop()
-	if said := printed(second); strings.Contains(said, "count 1 ") || strings.Contains(said, "count 2 ") {
-		t.Errorf("the second leader has repeated a count:\n%s", said)
-	}
 }
 
 // Three processes do the jobs, and the first leader leaves in the middle.

@@ -1,11 +1,23 @@
-// Command cluster is a service whose three replicas each embed a NATS server, so there is nothing
-// else to run. The leader counts once a second. If its host fails, another replica continues.
+// Command cluster is a service in a single binary, with NATS inside. It keeps notes until they
+// expire. It migrates its schema at the start (schema.go), and cleans up every minute (notes.go).
+//
+// On a laptop, it is one process:
+//
+//	go run ./examples/cluster -store data &
+//	curl -X PUT -d 'buy milk' 'localhost:8080/notes/todo?for=1h'
+//	curl localhost:8080/notes/todo
+//	fabric-node job show -k shop cleanup
+//
+// On the three hosts a, b and c, it survives the loss of one:
 //
 //	fabric-node server init secrets a:4222,b:4222,c:4222   # once; then, on each host:
-//	cluster -credentials secrets/server.json -routes a:6222,b:6222,c:6222 -store /var/lib/shop
+//	cluster -store /var/lib/shop -credentials secrets/server.json -routes a:6222,b:6222,c:6222
+//
+// To keep the notes of the one process, copy its store with "fabric-node server migrate".
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -15,17 +27,16 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
-	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/embedded"
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/status/probe"
+	"github.com/natsfabric/natsfabric/fabric/login"
 )
 
 func main() {
@@ -33,17 +44,20 @@ func main() {
 	flag.StringVar(&cfg.Credentials, "credentials", "", "the server.json of fabric-node server init")
 	flag.StringVar(&cfg.StoreDir, "store", "", "a directory that outlasts this process")
 	flag.StringVar(&cfg.Name, "name", "", "the server's name (default the one in the store, or host and port)")
-	flag.StringVar(&cfg.Addr, "addr", "", "the address for clients, if the replicas share a host")
+	flag.StringVar(&cfg.Addr, "addr", "", "the address for NATS clients, if the usual one is taken")
 	flag.StringVar(&cfg.Listen, "listen", "", "this replica's route, if the replicas share a host")
 	routes := flag.String("routes", "", "HOST:PORT of all three replicas, separated by commas")
-	httpAddr := flag.String("http", ":8223", "the address of /livez?hung=fail and /readyz")
+	httpAddr := flag.String("http", "localhost:8080", "the address of /notes, /livez and /readyz")
 	flag.Parse()
-	if cfg.Credentials == "" || cfg.StoreDir == "" || *routes == "" {
-		log.Fatal("-credentials, -routes and -store are required")
+	if cfg.StoreDir == "" || (cfg.Credentials == "") != (*routes == "") {
+		log.Fatal("give -store, and on three hosts also -credentials and -routes")
 	}
-	cfg.Routes = strings.Split(*routes, ",")
-	cfg.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 
+	if *routes == "" {
+		cfg.Addr = cmp.Or(cfg.Addr, "127.0.0.1:4222") // where fabric-node looks by default
+	} else {
+		cfg.Routes = strings.Split(*routes, ",")
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := run(ctx, cfg, *httpAddr); err != nil && ctx.Err() == nil {
@@ -51,21 +65,23 @@ func main() {
 	}
 }
 
-// run is one replica. It leaves the fabric before it stops its server.
+// run is one replica. It stops in this order: its work, its node, its server.
 func run(ctx context.Context, cfg embedded.Config, httpAddr string) error {
 	// The probes respond while the server recovers its store, and waits for the other replicas.
 	listener, err := net.Listen("tcp", httpAddr)
 	if err != nil {
 		return err
 	}
-	probes := &probe.Process{}
-	web := &http.Server{Handler: probes, ReadHeaderTimeout: 5 * time.Second}
+	s := newService(migrations, max(len(cfg.Routes), 1))
+	web := &http.Server{Handler: s.mux, ReadTimeout: 10 * time.Second}
+	var parts sync.WaitGroup
+	defer parts.Wait()
 	defer web.Close()
-	go func() {
+	parts.Go(func() {
 		if err := web.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 			log.Print(err)
 		}
-	}()
+	})
 
 	srv, err := embedded.Start(ctx, cfg)
 	if err != nil {
@@ -76,55 +92,36 @@ func run(ctx context.Context, cfg embedded.Config, httpAddr string) error {
 			log.Print(err)
 		}
 	}()
-
+	if len(cfg.Routes) == 0 { // let this user's fabric-node find the server's password
+		path, err := login.Save(srv.Addr(), srv.ClientURL(), "", "")
+		if err != nil {
+			return err
+		}
+		defer os.Remove(path)
+	}
 	if err := srv.AwaitCluster(ctx); err != nil {
 		return err
 	}
+
 	node, err := fabric.Join(ctx, fabric.Config{
 		Cluster: "shop",
 		Env:     os.Getenv("FABRIC_ENV"),
 		NATS:    []nats.Option{nats.InProcessServer(srv)},
-		Logger:  cfg.Logger,
+		Logger:  slog.Default(),
 		Inbox:   fabric.Inbox{Off: true}, // this program receives no messages
 	})
 	if err != nil {
 		return err
 	}
-	defer node.Leave(ctx)
-	probes.SetNode(ctx, node)
-
-	e, err := election.New(node, election.Config{Name: "counter", Service: true})
+	defer node.Leave(context.WithoutCancel(ctx))
+	js, err := node.JetStream(ctx)
 	if err != nil {
 		return err
 	}
-	return e.Lead(ctx, count)
-}
+	defer js.Conn().Close()
 
-// count is the leader's work. It retries after an error, because a replica that exits takes its
-// server along, and the error may mean that another server is already down.
-func count(ctx context.Context, term *election.Term) error {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	for {
-		if n, err := increment(ctx, term); err == nil {
-			log.Printf("count %d in term %d", n, term.Number())
-		} else if ctx.Err() == nil {
-			log.Print(err)
-		}
-
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return nil
-		}
-	}
-}
-
-func increment(ctx context.Context, term *election.Term) (int, error) {
-	saved, err := term.Get(ctx, "count")
-	if err != nil {
-		return 0, err
-	}
-	n, _ := strconv.Atoi(string(saved)) // 0 the first time
-	return n + 1, term.Put(ctx, "count", []byte(strconv.Itoa(n+1)))
+	err = s.run(ctx, node, js)
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
+	defer cancel()
+	return errors.Join(err, web.Shutdown(limited)) // the requests in flight still need the server
 }
