@@ -26,7 +26,7 @@ import (
 )
 
 // stopTimeout is how long running requests may take to finish when the program stops.
-const stopTimeout = 10 * time.Second
+const stopTimeout = 15 * time.Second
 
 func main() {
 	if len(os.Args) != 3 || os.Args[1] != "serve" && os.Args[1] != "get" {
@@ -55,9 +55,9 @@ func run(verb, arg string) error {
 		err = get(ctx, newNetwork(node), arg, os.Stdout)
 	}
 	// Drain waits for every open stream, so serve and get close their connections first.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
-	return errors.Join(err, node.Drain(ctx))
+	return errors.Join(err, node.Drain(limited))
 }
 
 func greet(w http.ResponseWriter, r *http.Request) {

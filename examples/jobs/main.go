@@ -39,14 +39,14 @@ func run(ctx context.Context, cfg fabric.Config, jobs int) error {
 	if err != nil {
 		return err
 	}
-	defer node.Leave(ctx)
+	defer node.Leave(context.WithoutCancel(ctx))
 
 	// If Serve fails, Lead returns its error, so that no process runs without doing jobs.
-	ctx, stop := context.WithCancelCause(ctx)
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer stop(nil)
-	wg.Go(func() { stop(node.Serve(ctx, "resize", 4, resize)) })
+	var parts sync.WaitGroup
+	defer parts.Wait()
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	parts.Go(func() { fail(node.Serve(ctx, "resize", 4, resize)) })
 
 	// Service is not set, because nobody needs to lead once all jobs are done.
 	e, err := election.New(node, election.Config{Name: "resize"})
@@ -66,11 +66,14 @@ func assignJobs(ctx context.Context, node *fabric.Node, term *election.Term, job
 		return err
 	}
 	done, _ := strconv.Atoi(string(saved)) // 0 if nothing is done
+	held := fabric.Held(ctx)               // lets the current job finish in a shutdown
 	for done < jobs {
-		answer, err := node.Anycast(ctx, "resize", []byte(strconv.Itoa(done+1)))
 		if ctx.Err() != nil {
-			return context.Cause(ctx) // this process no longer leads
+			return context.Cause(ctx) // the next leader continues
 		}
+		limited, cancel := context.WithTimeout(held, 15*time.Second) // a crashed worker never replies
+		answer, err := node.Anycast(limited, "resize", []byte(strconv.Itoa(done+1)))
+		cancel()
 		if err != nil {
 			log.Printf("job %d: %v", done+1, err)
 			time.Sleep(100 * time.Millisecond)
@@ -79,7 +82,7 @@ func assignJobs(ctx context.Context, node *fabric.Node, term *election.Term, job
 		done++
 		log.Printf("%s: %s", answer.From, answer.Data)
 		// If another process leads by now, the server refuses this write.
-		if err := term.Put(ctx, "done", []byte(strconv.Itoa(done))); errors.Is(err, election.ErrFenced) {
+		if err := term.Put(held, "done", []byte(strconv.Itoa(done))); errors.Is(err, election.ErrFenced) {
 			return err
 		} else if err != nil {
 			log.Print(err) // the next checkpoint covers this one

@@ -63,7 +63,7 @@ func createPaymentStream(ctx context.Context, cfg fabric.Config) error {
 	if err != nil {
 		return err
 	}
-	defer node.Leave(ctx)
+	defer node.Leave(context.WithoutCancel(ctx))
 	js, err := node.JetStream(ctx)
 	if err != nil {
 		return err

@@ -55,5 +55,5 @@ func run(ctx context.Context, url, ca, name, password string) error {
 	if ctx.Err() != nil {
 		err = nil // Handle returned because ctx was canceled
 	}
-	return errors.Join(err, node.Leave(ctx))
+	return errors.Join(err, node.Leave(context.WithoutCancel(ctx)))
 }

@@ -43,7 +43,7 @@ func serve(ctx context.Context, cfg fabric.Config, handle func(context.Context, 
 	case err = <-served:
 	case <-ctx.Done():
 	}
-	limited, cancel := context.WithTimeout(lasting, 20*time.Second)
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
 	defer cancel()
 	return errors.Join(err, node.Drain(limited)) // Drain stops new requests, waits for the accepted ones, and ends Serve
 }
