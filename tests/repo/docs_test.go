@@ -200,6 +200,21 @@ func TestDecisions(t *testing.T) {
 	}
 }
 
+// TestIndex checks that the manual's index links to each page, apart from the decision records.
+func TestIndex(t *testing.T) {
+	const index = "docs/README.md"
+	links := checkout.Read(t, index)
+	for _, path := range checkout.Documents(t) {
+		page, inManual := strings.CutPrefix(path, "docs/")
+		if !inManual || path == index || strings.HasPrefix(page, "internals/decisions/") {
+			continue
+		}
+		if !strings.Contains(links, "]("+page+")") {
+			t.Errorf("%s does not link to %s", index, page)
+		}
+	}
+}
+
 // Every test that a document names exists.
 func TestNamedTestsExist(t *testing.T) {
 	tests := map[string]bool{}
