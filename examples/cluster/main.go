@@ -11,9 +11,11 @@
 // On the three hosts a, b and c, it survives the loss of one:
 //
 //	fabric-node server init secrets a:4222,b:4222,c:4222   # once; then, on each host:
-//	cluster -store /var/lib/shop -credentials secrets/server.json -routes a:6222,b:6222,c:6222
+//	cluster -store /var/lib/shop -http :8080 \
+//		-credentials secrets/server.json -routes a:6222,b:6222,c:6222
 //
-// To keep the notes of the one process, copy its store with "fabric-node server migrate".
+// Nobody is authenticated over HTTP, so put your own check in front of the handlers. To keep the
+// notes of the one process, copy its store with "fabric-node server migrate".
 package main
 
 import (
