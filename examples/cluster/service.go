@@ -37,8 +37,8 @@ func newService(migrations []migration, replicas int) *service {
 // run migrates the schema, and then serves the notes and cleans them up until ctx is canceled.
 //
 // A replica whose migration fails is not ready, which stops a rolling deploy. It holds nothing
-// between its attempts, so the replicas of the previous release go on cleaning up. It does not exit,
-// because that would take its server along.
+// between its attempts, so the replicas of the previous release go on cleaning up. It does not
+// exit, because that would take its server along.
 //
 // Don't do both in one function under Election.Lead. A release that retried its migration there
 // would keep the leadership, and stop the cleanup on all replicas. "fabric-node status" would show
