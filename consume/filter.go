@@ -33,10 +33,14 @@ func partitionOfMessage(f *consumerecord.Filter, m *Message, partitions int) int
 	if strings.Count(m.Subject, ".")+1 < f.PartitionToken {
 		return noPartition
 	}
-	// Only the form that the server writes is valid: a filter for 7 does not match 07.
+
 	text := keyOf(m.Subject, f.PartitionToken)
 	n, err := strconv.ParseUint(text, 10, 16)
-	if err != nil || int(n) >= partitions || len(text) > 1 && text[0] == '0' {
+	if err != nil || int(n) >= partitions {
+		return noPartition
+	}
+	// Only the form that the server writes is valid: a filter for 7 does not match 07.
+	if len(text) > 1 && text[0] == '0' {
 		return noPartition
 	}
 	return int(n)

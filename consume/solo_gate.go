@@ -41,16 +41,24 @@ func (g *soloGate) isFinalAttempt(m *Message) bool {
 //
 // The caller holds g.mu.
 func (g *soloGate) admit(q *keyQueue, inflight consumerecord.InflightMsg, final bool) bool {
-	taken, slow, begun := g.solo != nil, false, false
+	taken := g.solo != nil // another suspect runs
+	slow := false          // a slow one runs
+	begun := false         // one has just started without running alone
 	for _, other := range g.host.runningKeys() {
 		age := time.Since(other.takenAt)
 		taken = taken || other.besideSlow && age < soloTimeout
 		begun = begun || other.besideSlow && age < pollInterval
-		slow = slow || (other.besideSlow || other == g.solo) && other.inflight.Running && (age >= soloPause || other.inflight.Slow)
+
+		isSuspect := other.besideSlow || other == g.solo
+		isSlow := age >= soloPause || other.inflight.Slow
+		if isSuspect && isSlow && other.inflight.Running {
+			slow = true
+		}
 	}
 	if !inflight.Slow {
 		g.lastFastRequest = time.Now()
 	}
+
 	switch {
 	case inflight.Slow && (taken || time.Since(g.lastFastRequest) < soloPause):
 		return false
@@ -59,10 +67,18 @@ func (g *soloGate) admit(q *keyQueue, inflight consumerecord.InflightMsg, final 
 	case !taken:
 		g.solo, g.othersPaused = q, true
 		return true
+	case !slow:
+		return false // the suspect that runs may be done soon, and this one can then run alone
+	case begun:
+		return false // so that one crash involves few suspects
+	case inflight.BesideSlow:
+		return false // another crash next to a slow suspect would not show which of them causes it
+	case g.othersPaused, g.solo != nil && g.solo.inflight.Alone:
+		return false // a crash would be blamed on the suspect that runs alone
 	default:
-		q.besideSlow = slow && !begun && !inflight.BesideSlow && !g.othersPaused && (g.solo == nil || !g.solo.inflight.Alone)
+		q.besideSlow = true
 	}
-	return q.besideSlow
+	return true
 }
 
 // isolate prepares the attempt at m, the first message of q, in which it runs alone. It waits for the handlers that have

@@ -20,9 +20,12 @@ func (l *messageLookup) intactUpTo(ctx context.Context, info *jetstream.StreamIn
 	state, upto := info.State, map[consumerecord.StreamTail]uint64{}
 	var seqs []uint64
 	for _, tail := range list {
-		if tail.Last == 0 || tail.Last < state.FirstSeq || tail.Last == state.LastSeq && tail.LastAt.Equal(state.LastTime) {
-			upto[tail] = notTruncated
-		} else {
+		switch {
+		case tail.Last == 0 || tail.Last < state.FirstSeq:
+			upto[tail] = notTruncated // nothing was read, or the stream has deleted all of it
+		case tail.Last == state.LastSeq && tail.LastAt.Equal(state.LastTime):
+			upto[tail] = notTruncated // the stream still ends with that message
+		default:
 			seqs = append(seqs, tail.Last)
 		}
 	}
