@@ -36,12 +36,12 @@ func TestConsumerVerbs(t *testing.T) {
 	var handled atomic.Int32
 	go c.Handle(t.Context(), func(_ context.Context, m *consume.Message) error {
 		if m.Key != "eve" && !fixed.Load() {
-			return errors.New("no database")
+			return errors.New("no database\nno cache")
 		}
 		handled.Add(1)
 		return nil
 	})
-	until(`(?s)members +worker.*no database.*fabric-node consumer skip bills 1 -k shop`, "consumer show bills")
+	until(`(?s)members +worker.*no database; no cache.*fabric-node consumer skip bills 1 -k shop`, "consumer show bills")
 	shop(exit.OK, "consumer list").stdout("bills", "ORDERS")
 	shop(exit.NotFound, "consumer show bils").stderr(`no consumer group "bils"`, "did you mean bills?", "fabric-node consumer list")
 	offers(t, s.URL(), "consumer skip bills", "1 2")
