@@ -32,6 +32,7 @@ func (r *reader) addLosses(ctx context.Context, f *Fabric) error {
 		f.Streams[i].addLosses(consumerecord.ParseAudit(audit.Value), dismissal)
 		if r := consumerecord.ParseReset(reset.Value); r.ID != dismissal.ResetID && names.CheckPID(r.PID) == nil {
 			f.Streams[i].LastReset = &StreamReset{Sequence: r.Seq + 1, By: fabric.PID(r.PID), Time: reset.Stored.UTC(), Incomplete: r.Incomplete}
+			f.Streams[i].resetRev = reset.Rev
 		}
 	}
 	return nil

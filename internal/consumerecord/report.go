@@ -37,6 +37,7 @@ type Report struct {
 	AutoSkip      *Stuck   `json:"auto_skip,omitempty"`
 	Failing       *Failing `json:"failing,omitempty"`
 	// Lost and PossiblyLost are the member's counters in consume.Stats. LostAt is when either last rose.
+	// Until the member notices a loss, they may be those of an earlier process with its PID.
 	Lost         uint64    `json:"lost,omitempty"`
 	PossiblyLost uint64    `json:"possibly_lost,omitempty"`
 	LostAt       time.Time `json:"lost_at,omitzero"`
