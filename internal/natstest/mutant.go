@@ -2,10 +2,8 @@ package natstest
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -53,20 +51,24 @@ func Mutants(t *testing.T, root string, run bool, mutants []Mutant) {
 		}
 		t.Skip("checked only that the mutants apply and compile; testing them takes minutes: run with -mutate")
 	}
-	limits := map[Suite]time.Duration{} // a suite that takes far longer than without a mutant, hangs
+
+	judges := map[Suite]*mutantJudge{}
 	for _, m := range mutants {
 		t.Run(strings.ReplaceAll(m.Name, "'", ""), func(t *testing.T) {
 			overlay := m.WriteOverlay(t, root)
 			for _, s := range m.Suites {
-				if limits[s] == 0 {
-					began := time.Now()
-					if found := s.firstFailure(t, root, 2*time.Minute); found != "" {
-						t.Fatalf("%s %s fails without a variant: %s", s.Pkg, s.Run, found)
-					}
-					limits[s] = min(10*time.Second+3*time.Since(began), 2*time.Minute)
+				if judges[s] == nil {
+					judges[s] = &mutantJudge{}
 				}
-				if found := s.firstFailure(t, root, limits[s], "-overlay", overlay); found != "" {
-					t.Logf("caught by %s %s", s.Pkg, found)
+				original := func() suiteResult { return s.run(t, root, timeLeft(t)) }
+				mutated := func(timeout time.Duration) suiteResult { return s.run(t, root, timeout, "-overlay", overlay) }
+
+				caughtBy, err := judges[s].judge(original, mutated)
+				if err != nil {
+					t.Fatalf("%s %s: %v", s.Pkg, s.Run, err)
+				}
+				if caughtBy != "" {
+					t.Logf("caught by %s %s", s.Pkg, caughtBy)
 					return
 				}
 				t.Logf("not caught by %s %s", s.Pkg, s.Run)
@@ -74,6 +76,15 @@ func Mutants(t *testing.T, root string, run bool, mutants []Mutant) {
 			t.Error("not caught")
 		})
 	}
+}
+
+// timeLeft returns the time until the test binary times out, or 0 if it never does.
+func timeLeft(t *testing.T) time.Duration {
+	deadline, ok := t.Deadline()
+	if !ok {
+		return 0
+	}
+	return time.Until(deadline)
 }
 
 var testFuncPattern = regexp.MustCompile(`(?m)^func ((?:Test|Fuzz)\w+)\(`)
@@ -143,29 +154,4 @@ func (m Mutant) WriteOverlay(t *testing.T, root string) (overlay string) {
 		t.Fatal(err)
 	}
 	return overlay
-}
-
-// A test can fail alone, or end the whole process: by a timeout, or by a deadlock in a bubble.
-var failurePattern = regexp.MustCompile(`(?m)^--- FAIL: (\S+)|^(?:panic|fatal error): (.{1,60})`)
-
-// firstFailure runs the suite, for so long at most and with more flags for go test. It returns the name of a test
-// that fails, or "".
-func (s Suite) firstFailure(t *testing.T, root string, limit time.Duration, flags ...string) string {
-	t.Helper()
-	args := append([]string{"test", "-count=1", "-failfast", "-vet=off", "-timeout", limit.String(), "-run", s.Run}, flags...)
-	cmd := exec.CommandContext(t.Context(), "go", append(args, s.Pkg)...)
-	cmd.Dir = root
-	cmd.Env = append(os.Environ(), sizeVariable+"=ci") // the suites have slow tests
-	out, err := cmd.CombinedOutput()
-	if err == nil {
-		return ""
-	}
-	if _, ok := errors.AsType[*exec.ExitError](err); !ok || strings.Contains(string(out), "[build failed]") || strings.Contains(string(out), "[setup failed]") {
-		t.Fatalf("the variant cannot be tested: %v\n%s", err, out)
-	}
-	found := failurePattern.FindStringSubmatch(string(out))
-	if found == nil {
-		t.Fatalf("the tests failed otherwise: %v\n%s", err, out)
-	}
-	return found[1] + found[2]
 }
