@@ -115,10 +115,9 @@ func validFilter(filter string) bool {
 
 // checkFilter checks the fields that select messages, as far as that is possible without the stream.
 func (c Config) checkFilter() error {
-	const maxPartitionToken = 32 // the server's limit for the tokens of a stored subject
 	switch {
-	case c.PartitionToken < 0 || c.PartitionToken > maxPartitionToken:
-		return &ConfigError{"PartitionToken", fmt.Sprintf("%d is not between 0 and %d", c.PartitionToken, maxPartitionToken)}
+	case c.PartitionToken < 0 || c.PartitionToken > consumerecord.MaxPartitionToken:
+		return &ConfigError{"PartitionToken", fmt.Sprintf("%d is not between 0 and %d", c.PartitionToken, consumerecord.MaxPartitionToken)}
 	case c.Partitions < 0 || c.Partitions > MaxPartitions:
 		return &ConfigError{"Partitions", fmt.Sprintf("%d is not between 0 and %d", c.Partitions, MaxPartitions)}
 	case c.Partitions > 0 && c.PartitionToken == 0:

@@ -16,6 +16,8 @@ const (
 	DefaultPartitions = 64
 	// MaxPartitions limits the partitions of a partitioned stream.
 	MaxPartitions = 1024
+	// MaxPartitionToken is the server's limit for the tokens of a stored subject.
+	MaxPartitionToken = 32
 )
 
 // validPartitions reports whether a group with this filter can have n partitions.
@@ -65,6 +67,12 @@ func (s *Start) UnmarshalJSON(data []byte) error {
 func ParseStart(data []byte) (s Start, ok bool) {
 	if json.Unmarshal(data, &s) != nil || !validPartitions(s.Partitions, s.Filter) {
 		return Start{}, false
+	}
+	if f := s.Filter; f != nil {
+		// Join would adopt the filter of a record without a stream. No release writes such a record.
+		if s.Stream == "" || f.PartitionToken < 0 || f.PartitionToken > MaxPartitionToken {
+			return Start{}, false
+		}
 	}
 	return s, true
 }
