@@ -2,8 +2,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"log"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -20,18 +22,31 @@ const (
 
 // A service is the part of a replica that uses the fabric.
 type service struct {
-	schema schema
-	mux    *http.ServeMux
-	probes probe.Process
+	schema  schema
+	mux     *http.ServeMux
+	probes  probe.Process
+	started atomic.Bool // the schema is migrated, and mux has the handlers of the notes
 }
 
 func newService(migrations []migration, replicas int) *service {
 	s := &service{schema: schema{migrations, replicas}, mux: http.NewServeMux()}
+	s.probes.Ready = s.checkStarted
 	s.mux.Handle("/", &s.probes)
-	s.mux.HandleFunc("/notes/", func(w http.ResponseWriter, _ *http.Request) {
-		http.Error(w, "this replica is starting", http.StatusServiceUnavailable)
+	s.mux.HandleFunc("/notes/", func(w http.ResponseWriter, r *http.Request) {
+		if err := s.checkStarted(); err != nil {
+			writeError(w, err)
+			return
+		}
+		http.NotFound(w, r)
 	})
 	return s
+}
+
+func (s *service) checkStarted() error {
+	if !s.started.Load() {
+		return errors.New("this replica is starting, or its migration fails: see its log")
+	}
+	return nil
 }
 
 // run migrates the schema, and then serves the notes and cleans them up until ctx is canceled.
@@ -59,6 +74,7 @@ func (s *service) run(ctx context.Context, node *fabric.Node, js jetstream.JetSt
 	s.mux.HandleFunc("PUT /notes/{name}", notes.put)
 	s.mux.HandleFunc("GET /notes/{name}", notes.get)
 	s.probes.SetNode(ctx, node)
+	s.started.Store(true)
 
 	cleanup, err := election.New(node, election.Config{Name: "cleanup"})
 	if err != nil {
