@@ -12,6 +12,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -31,9 +33,8 @@ const (
 	shopMail   = "fab_shop_production_mail"
 )
 
-// A standalone server is killed before the first of the file operations of a step, then before the
-// second, and so on, until the step completes. Whatever it has acknowledged, before or after the
-// crash, must survive two more restarts.
+// A standalone server is killed before each file operation of a step, once in each run. Whatever it
+// has acknowledged, before or after the crash, must survive two more restarts.
 func TestCrashAtEachFileOperation(t *testing.T) {
 	if store := os.Getenv(crashStoreVariable); store != "" {
 		fmt.Println(start(t, crashConfig(store)).ClientURL())
@@ -52,23 +53,28 @@ func TestCrashAtEachFileOperation(t *testing.T) {
 	} {
 		t.Run(step.name, func(t *testing.T) {
 			t.Parallel()
-			for n := 1; ; n++ {
+			tried := map[string]bool{}
+			for {
 				shop := &crashedShop{store: t.TempDir()}
 				if step.prepare {
 					shop.restart(t)
 				}
-				shop.killedAt = killDuring(t, shop.store, n, step.run)
+				shop.killedAt = killDuring(t, shop.store, tried, step.run)
 				if shop.killedAt == "" {
-					t.Logf("killed the server at each of %d operations", n-1)
-					if n == 1 {
-						t.Error("the step has no file operations, want some")
-					}
-					return
+					break
+				}
+				t.Log("killed at", shop.killedAt)
+				tried[shop.killedAt] = true
+				if len(tried) > 1000 {
+					t.Fatal("the operations do not repeat: add their random names to randomName")
 				}
 
 				for range 3 { // the start after the crash, and two restarts
 					shop.restart(t)
 				}
+			}
+			if len(tried) == 0 {
+				t.Error("the step has no file operations, want some")
 			}
 		})
 	}
@@ -98,9 +104,13 @@ func editFabric(ctx context.Context, cfg fabric.Config) error {
 	return errors.Join(err, fabric.Record(ctx, cfg, 100<<20), fabric.Lengthen(ctx, cfg, fabric.MaxLease, false))
 }
 
-// killDuring runs step against a server in another process, and kills that before the nth of its
-// file operations. It returns that operation, or "" if the step has fewer.
-func killDuring(t *testing.T, store string, n int, step func(context.Context, fabric.Config) error) (killedAt string) {
+// randomName matches the parts of a path that differ between runs.
+var randomName = regexp.MustCompile(`_test_\d+|_history/obs/[^/]+|KV_\w+/obs/[^/]+`)
+
+// killDuring runs step against a server in another process, and kills that before its first file
+// operation that is not in tried. It returns that operation, or "" if there is none. Operations are
+// identified by name, because the server's goroutines make them in a different order each time.
+func killDuring(t *testing.T, store string, tried map[string]bool, step func(context.Context, fabric.Config) error) (killedAt string) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestCrashAtEachFileOperation$")
 	cmd.Env = append(os.Environ(), crashStoreVariable+"="+store)
@@ -109,26 +119,27 @@ func killDuring(t *testing.T, store string, n int, step func(context.Context, fa
 	stdout := natstest.Must(cmd.StdoutPipe())(t)
 	defer stdout.Close()
 
-	var counting atomic.Bool
+	var stepStarted atomic.Bool
 	ctx, cancel := context.WithCancel(testContext(t))
 	traced := natstest.Go(func() error {
 		defer cancel()
-		count := 0
+		repeats := map[string]int{}
 		return traceFileOperations(cmd, func(operation string) bool {
-			if !counting.Load() {
+			if !stepStarted.Load() || killedAt != "" {
 				return false
 			}
-			count++
-			if count == n {
-				killedAt = fmt.Sprintf("operation %d (%s)", n, operation)
+			operation = randomName.ReplaceAllString(strings.Replace(operation, store, "", 1), "*")
+			repeats[operation]++
+			if id := fmt.Sprintf("%s, call %d", operation, repeats[operation]); !tried[id] {
+				killedAt = id
 			}
-			return count == n
+			return killedAt != ""
 		})
 	})
 
 	var stepErr error
 	if url := bufio.NewScanner(stdout); url.Scan() {
-		counting.Store(true)
+		stepStarted.Store(true)
 		stepErr = step(ctx, shopConfig(url.Text()))
 	}
 	stdin.Close()
