@@ -18,11 +18,13 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// An OutageError means that the fabric cannot be read, because its bucket has no leader, or JetStream does not reply although
-// its server does. That lasts a few seconds while the servers of a cluster elect a leader, and otherwise until the Problem is fixed.
+// An OutageError means that the fabric cannot be read, because its bucket has no leader, or
+// JetStream does not reply although its server does. That lasts a few seconds while the servers of
+// a cluster elect a leader, and otherwise until the Problem is fixed.
 type OutageError struct {
-	// Problem has the code [CodeNATSNoQuorum] or [CodeNATSStorageFull], or for a standalone server [CodeNATSWritesHang].
-	// Servers that have reached their storage limit look like servers without a quorum for the first seconds.
+	// Problem has the code [CodeNATSNoQuorum] or [CodeNATSStorageFull], or for a standalone server
+	// [CodeNATSWritesHang]. Servers that have reached their storage limit look like servers without
+	// a quorum for the first seconds.
 	Problem Problem
 
 	err error
@@ -43,18 +45,18 @@ func (r *reader) explainOutage(ctx context.Context, err error) error {
 	case r.control.NC.ConnectedClusterName() == "":
 		cause = stallCause{CodeNATSWritesHang, "JetStream does not reply, as when its disk is full or faulty", stallCauses[kv.Unanswered].fix}
 	default:
-		// Members turn JetStream off when their disks are full. The code is the one that the fabric's
-		// processes report then, so that an alert does not alternate between two.
+		// Servers turn JetStream off when their disks are full. The code is the one that the
+		// fabric's members report then, so that an alert does not alternate between two.
 		cause = stallCause{CodeNATSNoQuorum, "JetStream does not reply, as when most servers are down or their disks are full", stallCauses[kv.Unserved].fix}
 	}
 	return &OutageError{Problem{Code: cause.code, Severity: Critical, Text: cause.text, Fix: cause.fix}, err}
 }
 
-// errJetStreamSilent means that a request to JetStream has timed out while the server replied to a ping.
+// errJetStreamSilent means that a request has timed out while the server replied to a ping.
 var errJetStreamSilent = errors.New("the server replies, but JetStream does not")
 
-// pingDelay is how long a request to JetStream may take before the server is pinged. It leaves most of
-// the shortest timeout of a request for the reply.
+// pingDelay is how long a request to JetStream may take before the server is pinged. It leaves most
+// of the shortest timeout of a request for the reply.
 const pingDelay = 250 * time.Millisecond
 
 // readOpenRecord reads the record that every bucket has. A timeout wraps errJetStreamSilent, unless

@@ -31,8 +31,8 @@ type holdCache struct {
 	held   bool
 }
 
-// explainHold returns err, and adds the cause if the mail stream has refused a message because it is
-// on hold. The server's reply is the same as for a stream that messages have filled.
+// explainHold returns err, and adds the cause if the mail stream has refused a message because it
+// is on hold. The server's reply is the same as for a stream that messages have filled.
 func (s *Sender) explainHold(ctx context.Context, err error) error {
 	refusal, refused := errors.AsType[*jetstream.APIError](err)
 	if !refused || !strings.Contains(refusal.Description, "maximum bytes") || !s.isOnHold(ctx) {

@@ -277,8 +277,8 @@ func (s *Sender) reserveQuota(q *sendBatcher, b *outBatch) bool {
 		}
 	}
 
-	// Among many callers, waiting for the refresh costs less than a record for each message. A batch
-	// has a timer only if it was deferred, because there were many callers then.
+	// Among many callers, waiting for the refresh costs less than a record for each message. A
+	// batch has a timer only if it was deferred, because there were many callers then.
 	manyCallers := q.messages > maxUnbatchedMessages || b.flushTimer != nil
 	if counted := q.quotaRefresh; counted != nil && q.batchQuota < n && manyCallers {
 		q.mu.Unlock()
