@@ -12,7 +12,7 @@ import (
 )
 
 // A group that keeps running stores its settings in the new bucket. Its cursors do not show the
-// partitioning or the output, without which an operator could not skip a message or reset the group.
+// partitioning or the output, without which an operator could neither skip nor reset.
 func TestGroupOutlivesItsBucket(t *testing.T) {
 	natstest.Gate(t)
 	for name, lose := range map[string]func(b *fixture){

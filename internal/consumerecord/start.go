@@ -69,7 +69,7 @@ func ParseStart(data []byte) (s Start, ok bool) {
 		return Start{}, false
 	}
 	if f := s.Filter; f != nil {
-		// Join would adopt the filter of a record without a stream. No release writes such a record.
+		// Join would adopt the filter of a record without a stream, which no release writes.
 		if s.Stream == "" || f.PartitionToken < 0 || f.PartitionToken > MaxPartitionToken {
 			return Start{}, false
 		}

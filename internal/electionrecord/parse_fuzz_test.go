@@ -10,8 +10,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// A damaged record neither speaks for another process, nor pauses a job, nor delays a preemption for
-// longer than the limit.
+// A damaged record neither speaks for another process, nor pauses a job, nor delays a preemption
+// for longer than the limit.
 func FuzzRecords(f *testing.F) {
 	f.Add([]byte(`{"key":"n.a.job.backup","pid":"a","job":"backup","inc":1}`))
 	f.Add([]byte(`{"since":"2026-01-01T00:00:00Z","until":"2026-01-03T00:00:00Z"}`))
