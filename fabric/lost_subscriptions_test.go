@@ -256,7 +256,7 @@ func TestSubscriptionLimitIsRaisedAgain(t *testing.T) {
 		nc := inside.Host(n).Messages
 		time.Sleep(2 * time.Second)
 
-		setLimit(int64(nc.NumSubscriptions() - 2))
+		setLimit(int64(nc.NumSubscriptions() / 2))
 		time.Sleep(time.Minute)
 		why, reconnects := whyNotReady(t, n), nc.Stats().Reconnects
 		if !strings.Contains(why, "max_subscriptions") || n.LeaseLeft() > 0 || reconnects > 10 {
@@ -265,6 +265,37 @@ func TestSubscriptionLimitIsRaisedAgain(t *testing.T) {
 
 		setLimit(jwt.NoLimit)
 		time.Sleep(30 * time.Second)
+		if why := whyNotReady(t, n); why != "" {
+			t.Errorf("the node is not ready: %s", why)
+		}
+	})
+}
+
+// The watches of the node's terms exceed the limit, which does no harm until it reconnects.
+func TestNodeResumesWhenItsSubscriptionsFit(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const limit = 25
+		s.Tune(func(o *server.Options) { o.MaxSubs = limit })
+		s.Restart()
+		n, link := joinLink(t, s, "a")
+
+		var elections, terms atomic.Int32
+		for inside.Host(n).Messages.NumSubscriptions() <= limit {
+			e := natstest.Must(election.New(n, election.Config{Name: fmt.Sprint("e", elections.Add(1))}))(t)
+			go e.Lead(t.Context(), func(ctx context.Context, _ *election.Term) error {
+				terms.Add(1)
+				defer terms.Add(-1)
+				<-ctx.Done()
+				return nil
+			})
+			time.Sleep(time.Second)
+		}
+
+		link.Kill()
+		time.Sleep(30 * time.Second)
+		if got, want := terms.Load(), elections.Load(); got != want {
+			t.Errorf("after a reconnect, the node has %d terms, want %d", got, want)
+		}
 		if why := whyNotReady(t, n); why != "" {
 			t.Errorf("the node is not ready: %s", why)
 		}
