@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"strings"
 	"testing"
@@ -178,6 +179,44 @@ func TestClosedBucketIsOpenedByAnother(t *testing.T) {
 			t.Errorf("Longest() = %v, want %v", b.MaxLease(), ttl)
 		}
 	})
+}
+
+// A migration leaves the bucket closed, with nobody connected to open it.
+func TestNewcomerLogsItsWaitForAClosedBucket(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		noOpen bool
+		want   string
+	}{
+		{"candidate", false, "waiting until all earlier leases have expired"},
+		{"member", true, "start a candidate or an admin"},
+	} {
+		natstest.RunBubble(t, c.name, func(t *testing.T, s *natstest.Server) {
+			var warnings []string
+			logger := natstest.OnLog(func(r slog.Record) {
+				if r.Level >= slog.LevelWarn {
+					warnings = append(warnings, r.Message)
+				}
+			})
+			openFor := func(limit time.Duration, noOpen bool) {
+				nc, _ := connect(t, s)
+				_ = newHandle(t, nc, func(c *kv.Config) {
+					c.Alone = notAlone
+					c.Logger = logger
+					c.NoOpen = noOpen
+				}).Open(within(t, limit))
+			}
+
+			openFor(time.Second, false)
+			if len(warnings) > 0 {
+				t.Fatalf("a short wait logged %q, want nothing", warnings)
+			}
+			openFor(2*ttl, c.noOpen)
+			if len(warnings) != 1 || !strings.Contains(warnings[0], c.want) {
+				t.Errorf("the wait logged %q, want one warning with %q", warnings, c.want)
+			}
+		})
+	}
 }
 
 // Nobody answers the question who is there. So a newcomer does not ask while the process that made the bucket is
