@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -68,6 +70,27 @@ func TestBusyLinkDoesNotSerializeWrites(t *testing.T) {
 		}))
 		if took := time.Since(began); took < delay || took > 5*delay {
 			t.Errorf("30 writes took %v, want one to five round trips of %v", took, delay)
+		}
+	})
+}
+
+// Like a write to an overloaded server, a denied one gets no reply. It keeps its slot until it
+// times out, so a longer timeout would hold up the allowed writes.
+func TestDeniedWritesDoNotLengthenTheTimeout(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		cfg := openWithPages(t, s, "a").cfg
+		cfg.Denied = func(subject string) error { return &PermissionError{Op: "publish", Subject: subject} }
+		link := s.Link()
+		b := New(s.Connect(nats.InProcessServer(link)), cfg)
+		natstest.Check(t, b.Open(t.Context()))
+
+		link.CutReplies()
+		defer link.Heal()
+		if _, err := b.Put(t.Context(), Write{Key: "d.g.k"}); !errors.Is(err, ErrPermission) {
+			t.Fatalf("Put = %v, want ErrPermission", err)
+		}
+		if got := b.requestTimeout(); got != minRequestTimeout {
+			t.Errorf("the next timeout is %v, want %v", got, minRequestTimeout)
 		}
 	})
 }
