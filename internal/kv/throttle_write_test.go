@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -53,23 +54,46 @@ func TestWritesThatWaitForTheirTurn(t *testing.T) {
 	}
 }
 
+// A strict group stores a fence for each of its partitions when it starts.
+func TestLocksDoNotWaitForFences(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const writeTime = 10 * time.Millisecond
+		b := openWithPages(t, s, "a")
+		s.SlowDisk(natstest.BucketWrites, writeTime)
+		var fences sync.WaitGroup
+		defer fences.Wait()
+		for i := range 100 {
+			fences.Go(func() { b.Put(t.Context(), Write{Key: bucketkey.Fence("g", fmt.Sprint(i))}) })
+		}
+		time.Sleep(writeTime)
+
+		began := time.Now()
+		natstest.Must(b.Put(t.Context(), Write{Key: bucketkey.Lock("1")}))(t)
+		if got := time.Since(began); got > 10*writeTime {
+			t.Errorf("the write of a lock took %v, want at most %v", got, 10*writeTime)
+		}
+	})
+}
+
 // Large messages on the same connection delay each write, although the server has no queue.
 func TestBusyLinkDoesNotSerializeWrites(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		const delay = 300 * time.Millisecond
+		const delay = 400 * time.Millisecond
 		link := s.Link()
 		b := New(s.Connect(link.Options()...), openWithPages(t, s, "a").cfg)
 		natstest.Check(t, b.Open(t.Context()))
 		natstest.Must(b.Put(t.Context(), Write{Key: "d.g.first"}))(t)
 
 		link.Delay(delay)
-		began := time.Now()
-		natstest.Check(t, Each(t.Context(), 30, func(ctx context.Context, i int) error {
-			_, err := b.Put(ctx, Write{Key: fmt.Sprint("d.g.", i)})
-			return err
-		}))
-		if took := time.Since(began); took < delay || took > 5*delay {
-			t.Errorf("30 writes took %v, want one to five round trips of %v", took, delay)
+		for round := range 3 { // the baseline expires meanwhile
+			began := time.Now()
+			natstest.Check(t, Each(t.Context(), 30, func(ctx context.Context, i int) error {
+				_, err := b.Put(ctx, Write{Key: fmt.Sprintf("d.g.%d-%d", round, i)})
+				return err
+			}))
+			if took := time.Since(began); took < delay || took > 5*delay {
+				t.Errorf("30 writes took %v, want one to five round trips of %v", took, delay)
+			}
 		}
 	})
 }
