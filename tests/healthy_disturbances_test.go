@@ -209,6 +209,51 @@ func (c *healthyCell) sendLargeMessages() {
 	}
 }
 
+// raiseRoundTrip makes the server more distant for a while, as a failover to another site does. It
+// stays idle, so a group that stores many checkpoints must keep its pace.
+func (c *healthyCell) raiseRoundTrip() {
+	const (
+		rise       = 250 * time.Millisecond
+		partitions = 96
+		adaptation = 6 * time.Second // the time that a node may take to follow a change
+		measured   = 4               // steps of each task
+	)
+	cfg := balance.Config{Group: "sensors", Partitions: partitions, Mode: balance.StrictIndex}
+	var running, stored atomic.Int32
+	storeCheckpoints := func(ctx context.Context, task *balance.Task) error {
+		running.Add(1)
+		defer running.Add(-1)
+		_ = pause.For(ctx, time.Duration(task.Index())*stepInterval/partitions) // spreads the checkpoints
+		for ctx.Err() == nil {
+			next := time.Now().Add(stepInterval)
+			if err := task.Put(fabric.Held(ctx), fmt.Sprint("cursor-", task.Index()), []byte("1")); err != nil {
+				return err
+			}
+			stored.Add(1)
+			_ = pause.For(ctx, time.Until(next))
+		}
+		return nil
+	}
+	for _, r := range c.replicas {
+		r.run("sensors", func(ctx context.Context) error { return balance.Run(ctx, r.node, cfg, storeCheckpoints) })
+	}
+	natstest.Eventually(c.t, "all tasks to start", func() bool { return running.Load() == partitions })
+
+	for _, roundTrip := range []time.Duration{c.condition.roundTrip + rise, c.condition.roundTrip} {
+		for _, r := range c.replicas {
+			r.path.(*natstest.Link).Delay(roundTrip)
+		}
+		c.checkWriteTakes(roundTrip)
+		time.Sleep(adaptation)
+
+		stored.Store(0)
+		time.Sleep(measured * stepInterval)
+		if got, want := stored.Load(), int32(measured*partitions*9/10); got < want {
+			c.t.Errorf("at a round trip of %v, %d checkpoints were stored, want at least %d", roundTrip, got, want)
+		}
+	}
+}
+
 var errBrokenUnit = errors.New("this unit of work is broken")
 
 // unitFaults are the faults that a disturbance injects into the programs' own work.

@@ -57,6 +57,7 @@ var disturbances = []disturbance{
 	// Other writes can queue behind its fences and checkpoints, which take 10 s on a slow disk.
 	{name: "write burst", cause: (*healthyCell).writeBurst, maxDelay: 15 * time.Second},
 	{name: "large messages", cause: (*healthyCell).sendLargeMessages, maxDelay: 8 * time.Second},
+	{name: "longer round trip", cause: (*healthyCell).raiseRoundTrip, maxDelay: 6 * time.Second},
 }
 
 // TestHealthyWorkKeepsRunning runs the manual's first programs through each disturbance, under each
@@ -138,10 +139,14 @@ func (c *healthyCell) checkCondition() {
 	if _, err := nc.TLSConnectionState(); (err == nil) != c.condition.tls {
 		c.t.Fatalf("TLSConnectionState = %v, want TLS: %t", err, c.condition.tls)
 	}
+	c.checkWriteTakes(c.condition.roundTrip + c.condition.writeTime)
+}
 
+// checkWriteTakes fails the test if a replica can write to the bucket in less than the given time.
+func (c *healthyCell) checkWriteTakes(want time.Duration) {
 	began := time.Now()
-	natstest.Request(c.t, nc, "$KV.fab_t_production.unused", nil)
-	if got, want := time.Since(began), c.condition.roundTrip+c.condition.writeTime; got < want {
+	natstest.Request(c.t, c.replicas[0].conn(), "$KV.fab_t_production.unused", nil)
+	if got := time.Since(began); got < want {
 		c.t.Fatalf("a write took %v, want at least %v", got, want)
 	}
 }
