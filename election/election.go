@@ -147,6 +147,9 @@ func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 // is logged and stored as the term's failure: see [Term.Fail]. This node is no longer a candidate then, so
 // either call Lead again or end the process.
 //
+// If f fails during a suspension, Lead first waits up to a lease to learn whether the term was
+// lost, because a later leader may be the cause.
+//
 // If ctx is done first, Lead returns its cause. If the node is closed, Lead returns the reason. It waits up to a
 // lease for the release, even after ctx has ended, unless NATS is unreachable then. If it stops waiting, the
 // node releases the claim in the background.
@@ -209,6 +212,11 @@ func (e *Election) leadOneTerm(ctx context.Context, t *Term, f func(context.Cont
 	// Valid checks the clock, so it notices an expired lease even if no timer has fired yet. With
 	// HoldOnSuspend, that only suspends the term.
 	held := !canceled && (e.cfg.HoldOnSuspend || t.Valid())
+	if held && err != nil && !t.Valid() {
+		// The work may have failed because a later leader has fenced it.
+		held = !t.confirmLoss(ctx)
+	}
+
 	asked, to := t.handoverRequest()
 	t.resignAfterWork(ctx)
 	switch {
@@ -224,6 +232,14 @@ func (e *Election) leadOneTerm(ctx context.Context, t *Term, f func(context.Cont
 		e.awaitCooldown(ctx)
 	}
 	return false, nil
+}
+
+// confirmLoss waits until a suspended term has resumed or ended, and reports whether it was lost.
+// It reports false if NATS does not tell within a lease.
+func (t *Term) confirmLoss(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, t.e.node.Lease())
+	defer cancel()
+	return errors.Is(t.Confirm(ctx), ErrLost)
 }
 
 // resignAfterWork releases the claim even if ctx is done, because the work has stopped. It waits for at

@@ -141,6 +141,28 @@ func TestLeadReturnsWhileSuspended(t *testing.T) {
 	})
 }
 
+// The work of a suspended leader can learn of a later leader before its node does. Its error then
+// says that the term was lost, and is no reason for Lead to return.
+func TestLeadCampaignsAgainIfItsWorkNoticesTheLoss(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, link := joinLink(t, s, "a")
+		b := electionWithGrace(t, join(t, s, "b"), 0)
+
+		err := electionWithHoldOnSuspend(t, a).Lead(within(t, time.Minute), func(_ context.Context, term *election.Term) error {
+			if term.Number() > 1 {
+				return nil
+			}
+			link.Cut()
+			resign(t, campaign(t, b))
+			time.AfterFunc(time.Second, link.Heal)
+			return errors.New("the database has seen a higher token")
+		})
+		if err != nil {
+			t.Errorf("Lead = %v, want nil from another term", err)
+		}
+	})
+}
+
 // A suspended term is handed over when it has resumed.
 func TestTransferWhileSuspended(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
