@@ -69,3 +69,34 @@ func TestTimesThatPassDuringARun(t *testing.T) {
 		})
 	}
 }
+
+// NATS loses the bucket while two hosts follow a job. The hosts need about half a minute to return.
+func TestJobAfterALostBucket(t *testing.T) {
+	for name, tt := range map[string]struct {
+		lostAt, checkAt time.Duration
+		takes           time.Duration
+		results, starts string
+	}{
+		"long before its time":   {lostAt: 61, checkAt: 115, starts: "60"},
+		"just before its time":   {lostAt: 115, checkAt: 175, results: "missed", starts: "60"},
+		"before its first time":  {lostAt: 55, checkAt: 115, results: "missed"},
+		"in the middle of a run": {lostAt: 61, checkAt: 115, takes: 50, results: "missed", starts: "60"},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			h := newJobHosts(t, s, election.Config{}, workFor(tt.takes, nil))
+			defer h.stopAll()
+			h.follow("a")
+			h.follow("b")
+			h.at(tt.lostAt)
+			deleteBucket(t, s)
+			h.at(tt.checkAt)
+
+			h.expectResults(tt.results)
+			h.expectStarts(tt.starts)
+			got := natstest.Must(h.operator.Job(t.Context()))(t).Next
+			if want := every(time.Minute).Next(time.Now()); !got.Equal(want) {
+				t.Errorf("the stored next time is %v, want %v", got, want)
+			}
+		})
+	}
+}

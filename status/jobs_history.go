@@ -7,6 +7,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
@@ -79,6 +80,8 @@ func jobText(name string, r lease.JobReport) string {
 		return fmt.Sprintf("%s was canceled on %s", name, r.By)
 	case result == GivenUp:
 		return fmt.Sprintf("%s was abandoned after %d attempts, the last on %s", name, election.MaxAttempts, r.By)
+	case result == Missed && r.Failure == electionrecord.LostJobText:
+		return fmt.Sprintf("%s may have been missed: NATS lost the job's record", name)
 	case result == Missed:
 		return fmt.Sprintf("%s was missed: no host was running in time", name)
 	}

@@ -78,6 +78,10 @@ func TestJobs(t *testing.T) {
 			"", at(2, 9), Missed, "x was missed 6h ago: no host was running in time",
 		},
 		{
+			"its record was lost", election.Job{Since: at(2, 9), Next: at(3, 3), Runs: run(func(r *election.Run) { r.Ended, r.Attempt, r.Failure = at(2, 9), 0, electionrecord.LostJobText })},
+			"", at(2, 9), Missed, "x may have been missed 6h ago: NATS lost the job's record",
+		},
+		{
 			"two teams", election.Job{Runs: ended, Rivals: []string{"other"}}, "", at(2, 9), Succeeded,
 			"two different jobs are named x, so one of them is skipped",
 		},
@@ -191,6 +195,7 @@ func TestJobEvents(t *testing.T) {
 		{held, ended(JobFailed, "exit code 4", 0), "x failed on host-a with exit code 4"},
 		{held, ended(Interrupted, "election: job not begun: no disk", 0), "x could not start on host-a: no disk"},
 		{held, ended(Missed, "", 0), "x was missed: no host was running in time"},
+		{held, ended(Missed, electionrecord.LostJobText, 0), "x may have been missed: NATS lost the job's record"},
 		{held, claim("held", 2, nil), "x was interrupted on host-a, because its process crashed or lost its lease"},
 		{ended(Succeeded, "", 0), after(2, Succeeded), ""},
 		{lease.ClaimRecord{}, after(2, Succeeded), ""},

@@ -21,6 +21,10 @@ const (
 // crashed host is replaced sooner.
 const LateTolerance = 5 * time.Minute
 
+// LostJobText is the failure of a missed run whose time has passed while the job's record was lost.
+// It is stored, and package status recognizes it, so it must not change.
+const LostJobText = "missed: NATS lost the job's record, so it is unknown whether the job ran"
+
 // ParseJob parses the value [JobValue]. A nil value is a job that has never run.
 //
 // J is election.Job, or a struct that embeds it. That public type is the record's only declaration, because its JSON is
