@@ -50,6 +50,9 @@ type followerWriter struct {
 	record  electionrecord.FollowerRecord
 	hold    *lease.Hold // under which the last successful write was made
 	recheck wake.Signal // set when the record has been written under a new hold
+	// lastGuard is the revision that guarded the last write, or nil. While the key has that
+	// revision, the server may still store the write.
+	lastGuard *uint64
 }
 
 // announceFollower stores that this process follows the schedule id, until stop is called. The first write comes before
@@ -155,7 +158,8 @@ func (w *followerWriter) write(ctx context.Context) error {
 		return err
 	}
 	old, ok := electionrecord.ParseFollower(previous)
-	if w.record.Stopped && !old.Since.Equal(w.record.Since) {
+	inFlight := w.lastGuard != nil && *w.lastGuard == previous.Rev
+	if w.record.Stopped && !inFlight && !old.Since.Equal(w.record.Since) {
 		return nil // the record was never stored, or a later call of Each has replaced it
 	}
 	if w.record.Since.IsZero() {
@@ -171,6 +175,8 @@ func (w *followerWriter) write(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	w.lastGuard = new(previous.Rev)
 	if _, err := bucket.Put(ctx, kv.Write{Key: record.Key, Value: value, GuardRev: previous.Rev, TTL: electionrecord.FollowerTTL}); err != nil {
 		return err
 	}

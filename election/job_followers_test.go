@@ -1,10 +1,15 @@
 package election_test
 
 import (
+	"bytes"
 	"context"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
@@ -115,4 +120,31 @@ func TestLastStartedHostDecidesAgainAfterAnOutage(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The write that says that a process follows the schedule reaches the server after Each has ended.
+func TestLateFollowerRecordIsFenced(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		nc := s.Connect()
+		diverted := natstest.Must(nc.SubscribeSync("$XV.>"))(t)
+		natstest.Flush(t, nc)
+		var first sync.Once
+		tap := s.Link().Tap(func(written []byte) {
+			if i := bytes.Index(written, []byte("$KV.fab_c_production.n.a.job.x ")); i >= 0 {
+				first.Do(func() { copy(written[i:], "$XV") })
+			}
+		})
+		node := join(t, s, "a", func(c *fabric.Config) {
+			c.NATS = append(natstest.FastOptions(), nats.InProcessServer(tap))
+		})
+		e := electionWithGrace(t, node, 0)
+		e.Each(within(t, 4*time.Second), every(time.Hour), nil) // it ends before the first retry
+
+		late := natstest.Must(diverted.NextMsg(time.Second))(t)
+		late.Subject = strings.Replace(late.Subject, "$XV", "$KV", 1)
+		natstest.Must(nc.RequestMsg(late, time.Second))(t)
+		if err := e.CheckDelete(t.Context()); err != nil {
+			t.Errorf("CheckDelete = %v, want nil, because no process follows the schedule", err)
+		}
+	})
 }
