@@ -49,7 +49,27 @@ var failureReasons = map[roster.Sign]string{
 	roster.Unheard: "the server could no longer reach it",
 }
 
-// departure returns when and how an incarnation ended, as far as its records show.
+// leaderDeparture returns when and how the incarnation ended that still holds an election's claim.
+//
+// The records of its PID may have expired, or belong to a later process, which says nothing about
+// the leader. The time is unknown then. If the list of members has forgotten the leader too, it
+// counts as failed, so that no restart loop can hide a crash.
+func (s *snapshot) leaderDeparture(pid string, inc uint64) Departure {
+	claim := s.claims[pid]
+	r, err := lease.ParsePID(claim)
+	ownRecord := err == nil && (claim.Rev == inc || r.Inc == inc)
+	if _, inHistory := s.history.gapAt(inc, s.now); inHistory || ownRecord {
+		return s.departure(pid, inc, 0, "")
+	}
+
+	d := Departure{PID: fabric.PID(pid), Incarnation: inc, Failed: s.members.Ended(pid, inc).Failed}
+	if r.Held() && s.listed(&roster.Member{PID: pid, Inc: inc}) {
+		d.Failed = !r.Left() // the list is behind, and the next process says how it found the PID
+	}
+	return d
+}
+
+// departure returns when and how an incarnation ended, as far as its PID's newest records show.
 func (s *snapshot) departure(pid string, inc uint64, by roster.Sign, host string) Departure {
 	d := Departure{PID: fabric.PID(pid), Incarnation: inc, Host: host, Failed: true, Reason: cmp.Or(failureReasons[by], failureReasons[0])}
 	e := s.claims[pid]
