@@ -56,3 +56,21 @@ func TestTermIsJudgedByItsOwnProcess(t *testing.T) {
 		})
 	}
 }
+
+// A later process with the PID of a crashed host leads the job's election, but begins no attempt.
+func TestRunIsJudgedByItsOwnProcess(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		c := newTestFabric(t, s, "other", "a")
+		_, _, err := lead(t, c.members["a"], "backup").Begin(t.Context(), time.Hour)
+		natstest.Check(t, err)
+		if got := c.read(c.connectionOnlyConfig()).Jobs[0].Result; got != status.Running {
+			t.Fatalf("during the run, the result is %q, want %q", got, status.Running)
+		}
+
+		c.kill("a")
+		lead(t, c.join("a"), "backup")
+		if got := c.read(c.connectionOnlyConfig()).Jobs[0].Result; got != status.Crashed {
+			t.Errorf("after the restart, the result is %q, want %q", got, status.Crashed)
+		}
+	})
+}
