@@ -165,3 +165,21 @@ func TestCandidateThatStandsAgainIsRegistered(t *testing.T) {
 		})
 	}
 }
+
+// The old connection of a restarted candidate delivers a message after the new process has its rank.
+func TestLateMessageOfAPredecessorKeepsTheCandidate(t *testing.T) {
+	for _, op := range []string{opWithdraw, opStand} {
+		natstest.RunBubble(t, op, func(t *testing.T, s *natstest.Server) {
+			term, b := joinAndLead(t, s), joinElection(t, s, "b")
+			go b.Campaign(t.Context())
+			time.Sleep(time.Second)
+
+			late := controlMsg{Op: op, Name: "x", Inc: b.node.Incarnation() - 1}
+			term.queue.router.receive("b", natstest.Must(json.Marshal(late))(t))
+			time.Sleep(time.Second)
+			if !term.queue.has("b") {
+				t.Error("b is not in the leader's queue")
+			}
+		})
+	}
+}
