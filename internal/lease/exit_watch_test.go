@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -86,6 +87,33 @@ func TestExitWatchSurvivesQueueChange(t *testing.T) {
 			t.Errorf("%d watches of one process, want 1", kernel.watches)
 		}
 		leave(t, b)
+	})
+}
+
+// The holder resigns, leaves and exits, while a candidate that watches it lets others come first.
+func TestExitWatchKeepsAnOrderlyEnd(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, b := start(t, s, "a"), start(t, s, "b")
+		defer leave(t, b)
+		kernel := &fakeKernel{end: make(chan struct{})}
+		b.AwaitExitBy(kernel.awaitExit)
+		g := acquire(t, a, "c.e.x", 0)
+		policy := lease.Policy{WatchExit: true, Delay: func() time.Duration { return time.Second }}
+		next := natstest.Go(func() error {
+			_, err := b.Claim("c.e.x").AcquireBy(t.Context(), policy)
+			return err
+		})
+		synctest.Wait()
+
+		release(t, g)
+		leave(t, a)
+		kernel.kill()
+		natstest.Check(t, <-next)
+
+		claim := natstest.Must(b.Bucket().Get(t.Context(), bucketkey.PIDClaim("a")))(t)
+		if r := natstest.Must(lease.ParsePID(claim))(t); !r.Left() {
+			t.Errorf("the claim of the PID has the state %q, want left", r.State)
+		}
 	})
 }
 
