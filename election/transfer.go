@@ -37,9 +37,17 @@ func (t *Term) Transfer(ctx context.Context, to fabric.PID) (_ Leader, err error
 	defer cancel()
 	l, err := t.transfer(ctx, string(to))
 	if err != nil {
-		return l, fmt.Errorf("election %s: transfer to %q: %w", t.e.cfg.Name, to, err)
+		return l, fmt.Errorf("election %s: %s: %w", t.e.cfg.Name, describeTransfer(to), err)
 	}
 	return l, nil
+}
+
+// describeTransfer names a transfer in an error. to is empty if any candidate may take over.
+func describeTransfer(to fabric.PID) string {
+	if to == "" {
+		return "transfer"
+	}
+	return fmt.Sprintf("transfer to %q", to)
 }
 
 func (t *Term) transfer(ctx context.Context, to string) (Leader, error) {
@@ -63,11 +71,16 @@ func (t *Term) transfer(ctx context.Context, to string) (Leader, error) {
 	if err := t.release(ctx, next); err != nil {
 		return Leader{}, err
 	}
+
 	l, err := t.e.awaitNextLeader(ctx, t.Token())
-	if err == nil && to != "" && l.PID != fabric.PID(to) {
-		err = fmt.Errorf("%w: %s leads", ErrNotTaken, l.PID)
+	switch {
+	case err != nil:
+		return l, fmt.Errorf("the term has ended, but neither %s nor another candidate has taken over: %w; "+
+			"check that a candidate is running", next, cmp.Or(context.Cause(ctx), err))
+	case to != "" && l.PID != fabric.PID(to):
+		return l, fmt.Errorf("%w: %s leads", ErrNotTaken, l.PID)
 	}
-	return l, err
+	return l, nil
 }
 
 // findSuccessor returns the candidate to hand over to. If to is not in the queue, it asks that process to
@@ -132,7 +145,7 @@ func (e *Election) AskTransfer(ctx context.Context, to fabric.PID) (_ Leader, er
 		err = fmt.Errorf("%w: %s leads", ErrNotTaken, l.PID)
 	}
 	if err != nil {
-		return l, fmt.Errorf("election %s: ask for a transfer to %q: %w", e.cfg.Name, to, err)
+		return l, fmt.Errorf("election %s: ask for a %s: %w", e.cfg.Name, describeTransfer(to), err)
 	}
 	return l, nil
 }

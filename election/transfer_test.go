@@ -103,6 +103,25 @@ func TestTransferThatIsNotTaken(t *testing.T) {
 	}
 }
 
+// The only candidate has just crashed, which the leader cannot know yet.
+func TestTransferThatNobodyTakesNamesTheCandidate(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
+		b, link := joinLink(t, s, "b")
+		campaignInBackground(t, electionWithGrace(t, b, 0))
+		time.Sleep(time.Second)
+		link.Cut()
+		defer link.Heal()
+
+		_, err := term.Transfer(within(t, time.Second), "")
+		const want = "election x: transfer: the term has ended, but neither b nor another candidate " +
+			"has taken over: context deadline exceeded; check that a candidate is running"
+		if err == nil || err.Error() != want {
+			t.Errorf("Transfer = %v, want %s", err, want)
+		}
+	})
+}
+
 // The same happens if another node has asked for the transfer. In this case, the other candidate is late as
 // well.
 func TestAskTransferThatIsNotTaken(t *testing.T) {
