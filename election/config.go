@@ -17,8 +17,8 @@ type Config struct {
 
 	// Grace is the time that the leader's work has to stop: the term's context is canceled that long before
 	// another process can take the claim. The default is 0. It must be less than half the node's Lease,
-	// because a lease is renewed every three eighths of its length. The larger Grace is, the sooner a slow
-	// server ends a term.
+	// because renewals can be three eighths of a lease apart, or a quarter on a replicated bucket.
+	// The larger Grace is, the sooner a slow server ends a term.
 	Grace time.Duration
 
 	// HoldOnSuspend keeps the term when the lease expires because the bucket accepts no writes. The term's
@@ -32,8 +32,8 @@ type Config struct {
 	Failover Failover
 
 	// Priority ranks the candidates: when the claim is free, the highest Priority leads next. Among equals,
-	// the candidate that has been in the fabric longest wins. Priority alone never displaces a leader. The
-	// default is 0.
+	// the candidate that has been in the fabric longest usually wins, but its head start is only a
+	// few milliseconds. Priority alone never displaces a leader. The default is 0.
 	Priority int
 
 	// Preempt makes this node, while it campaigns, ask a leader with a lower Priority to hand over. The
@@ -62,6 +62,11 @@ type Config struct {
 	// MaxLate is how late [Election.Each] may start a job if no process was running when it was due. After
 	// that, the run is recorded as missed, and the job waits for its next scheduled time. The default is
 	// [DefaultMaxLate].
+	//
+	// It does not limit other delays. A process that was running at that time starts the job
+	// however long NATS was unavailable or the previous run took, and an interrupted run is resumed
+	// at least until the job's next time. If a job must never start late, let it check its due time
+	// against the clock.
 	MaxLate time.Duration
 
 	// Overlap says what [Election.Each] does about a scheduled time that passes during a run. The default is
