@@ -454,3 +454,23 @@ func TestAskTransferNeedsACandidate(t *testing.T) {
 		resign(t, term)
 	})
 }
+
+// Two commands in the leader's pod have its PID. Neither may answer the other in the leader's place.
+func TestPassiveNodeDoesNotRefuseForTheLeader(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		leader := electionWithGrace(t, join(t, s, "a"), 0)
+		first, second := electionWithGrace(t, join(t, s, "a", passive), 0), electionWithGrace(t, join(t, s, "a", passive), 0)
+		for _, operator := range []*election.Election{first, second} {
+			term := campaign(t, leader)
+			asked := natstest.Go(func() error {
+				_, err := operator.AskResign(t.Context())
+				return err
+			})
+			time.Sleep(2 * ttl) // longer than refusals are tolerated
+			resign(t, term)
+			if err := natstest.Await(t, "AskResign", asked); err != nil {
+				t.Errorf("AskResign = %v, want nil", err)
+			}
+		}
+	})
+}
