@@ -25,6 +25,9 @@ func TestErrorWithLineBreaksIsReadable(t *testing.T) {
 		"leader": func(o *orderStream) {
 			electionOf(o.t, o.members["web"], "billing").Lead(o.t.Context(), func(context.Context, *election.Term) error { return joined })
 		},
+		"job": func(o *orderStream) {
+			electionOf(o.t, o.members["web"], "backup").Once(o.t.Context(), time.Hour, func(context.Context, *election.Term) error { return joined })
+		},
 		"worker": func(o *orderStream) {
 			worker := inside.Host(o.members["web"]).Session.TrackFailures("crawl")
 			for range lease.FailureThreshold {

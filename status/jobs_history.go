@@ -8,6 +8,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
+	"github.com/natsfabric/natsfabric/internal/errtext"
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
@@ -61,6 +62,7 @@ func jobEvent(name string, before, now lease.ClaimRecord) (events []Event, isJob
 
 // jobText says in a sentence how a run went. It has the text of the job's error: do not trust it as markup.
 func jobText(name string, r lease.JobReport) string {
+	r.Failure = errtext.OneLine(r.Failure)
 	switch result := Result(r.Result); {
 	case r.Skipped:
 		return fmt.Sprintf("%s was skipped, because its previous run was still in progress", name)
