@@ -146,7 +146,7 @@ func (w *followerWriter) refresh(ctx context.Context) bool {
 
 func (w *followerWriter) write(ctx context.Context) error {
 	bucket := w.e.host.Session.Bucket()
-	ctx, cancel := bucket.WithStallTimeout(ctx, kv.ClassReport, followerTimeout)
+	ctx, cancel := bucket.WithStallTimeout(ctx, kv.ClassValue, followerTimeout)
 	defer cancel()
 
 	hold, err := w.e.host.Session.Held(ctx)
