@@ -2,6 +2,7 @@ package natstest
 
 import (
 	"errors"
+	"maps"
 	"math"
 	"net"
 	"slices"
@@ -140,6 +141,27 @@ func (l *Link) Sever() {
 	l.Kill()
 }
 
+// Abandon closes the client's end of all open connections, as a broken network does. The server is
+// not notified. The bytes that a cut has held back on these connections reach the server only when
+// deliver is called, even if Heal comes first. So they can arrive after later ones of a new
+// connection.
+func (l *Link) Abandon() (deliver func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	abandoned := slices.Collect(maps.Keys(l.pipes))
+	for _, p := range abandoned {
+		p.set(false, false)
+		p.abandoned = true
+		p.client.Close()
+	}
+
+	return func() {
+		for _, p := range abandoned {
+			p.set(true, true)
+		}
+	}
+}
+
 // Options returns [FastOptions] for a client that connects over l.
 func (l *Link) Options() []nats.Option { return append(FastOptions(), nats.InProcessServer(l)) }
 
@@ -148,7 +170,7 @@ func (l *Link) set(up, down bool) {
 	defer l.mu.Unlock()
 	l.up, l.down = up, down
 	for p := range l.pipes {
-		if !p.set(up, down) {
+		if !p.abandoned && !p.set(up, down) {
 			p.kill()
 		}
 	}
@@ -167,6 +189,7 @@ func (l *Link) close() {
 type pipe struct {
 	client, server net.Conn
 	up, down       *queue
+	abandoned      bool // Cut and Heal no longer apply; guarded by Link.mu
 }
 
 // run moves bytes until both sides are closed.

@@ -50,3 +50,29 @@ func TestLinkDelaysOverlappingRepliesAlike(t *testing.T) {
 		wg.Wait()
 	})
 }
+
+func TestAbandonedConnectionDeliversLate(t *testing.T) {
+	Bubble(t, func(t *testing.T, s *Server) {
+		receiver := s.Connect()
+		sub := Must(receiver.SubscribeSync("x"))(t)
+		Flush(t, receiver)
+		link := s.Link()
+		sender := s.Connect(link.Options()...)
+
+		link.Cut()
+		Publish(t, sender, "x", []byte("old"))
+		time.Sleep(time.Millisecond)
+		deliver := link.Abandon()
+		link.Heal()
+		time.Sleep(time.Second)
+		Publish(t, sender, "x", []byte("new"))
+		Flush(t, sender)
+		deliver()
+
+		for _, want := range []string{"new", "old"} {
+			if got := Must(sub.NextMsg(time.Second))(t); string(got.Data) != want {
+				t.Fatalf("got the message %q, want %q", got.Data, want)
+			}
+		}
+	})
+}
