@@ -14,6 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/latest"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/wake"
@@ -53,6 +54,11 @@ type followerWriter struct {
 	// lastGuard is the revision that guarded the last write, or nil. While the key has that
 	// revision, the server may still store the write.
 	lastGuard *uint64
+
+	// All calls of Each for one job on a node share the record. So when one has stored that it has
+	// stopped, it changes stops, and the others write the record again.
+	stops        *latest.Value[struct{}]
+	otherStopped <-chan struct{} // closed if stops has changed since the last write began
 }
 
 // announceFollower stores that this process follows the schedule id, until stop is called. The first write comes before
@@ -66,6 +72,11 @@ func (e *Election) announceFollower(ctx context.Context, id string, recheck wake
 	pid := e.host.Session.PID()
 	w := &followerWriter{e: e, recheck: recheck, record: electionrecord.FollowerRecord{Key: bucketkey.JobFollower(pid, e.cfg.Name), PID: pid, Job: e.cfg.Name, Schedule: id}}
 	w.record.Host, _ = os.Hostname() // empty if it is unknown
+	stops, _ := e.host.Session.Shared("job follower stops "+e.cfg.Name, func() (any, error) {
+		return new(latest.Value[struct{}]), nil
+	})
+	w.stops = stops.(*latest.Value[struct{}])
+
 	stored := w.refresh(ctx)
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -99,13 +110,13 @@ func (w *followerWriter) announceStop(ctx context.Context) {
 	})
 }
 
-// run rewrites the record before it expires, and at once when the node has regained its lease. stored says whether the
-// last write succeeded.
+// run rewrites the record before it expires, and at once when it is outdated. stored says whether
+// the last write succeeded.
 func (w *followerWriter) run(ctx context.Context, stored bool) {
 	for {
 		if stored {
 			wait, cancel := context.WithTimeout(ctx, electionrecord.FollowerRefreshInterval)
-			w.awaitNewHold(wait)
+			w.awaitOutdated(wait)
 			cancel()
 		} else {
 			_ = pause.For(ctx, followerRetryDelay)
@@ -121,8 +132,9 @@ func (w *followerWriter) run(ctx context.Context, stored bool) {
 	}
 }
 
-// awaitNewHold returns when the node has lost its lease since the last write and holds one again, or when ctx is done.
-func (w *followerWriter) awaitNewHold(ctx context.Context) {
+// awaitOutdated returns when, since the last write, the node has lost its lease and holds one
+// again, or another call has stored that it has stopped. It also returns when ctx is done.
+func (w *followerWriter) awaitOutdated(ctx context.Context) {
 	for ctx.Err() == nil {
 		state, changed := w.e.host.Session.State()
 		if state.Hold != nil && state.Hold != w.hold {
@@ -130,6 +142,8 @@ func (w *followerWriter) awaitNewHold(ctx context.Context) {
 		}
 		select {
 		case <-changed:
+		case <-w.otherStopped:
+			return
 		case <-ctx.Done():
 		}
 	}
@@ -149,6 +163,7 @@ func (w *followerWriter) write(ctx context.Context) error {
 	ctx, cancel := bucket.WithStallTimeout(ctx, kv.ClassValue, followerTimeout)
 	defer cancel()
 
+	_, w.otherStopped = w.stops.Load()
 	hold, err := w.e.host.Session.Held(ctx)
 	if err != nil {
 		return err
@@ -181,6 +196,9 @@ func (w *followerWriter) write(ctx context.Context) error {
 		return err
 	}
 	w.record, w.hold = record, hold
+	if record.Stopped {
+		w.stops.Store(struct{}{})
+	}
 	return nil
 }
 

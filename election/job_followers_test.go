@@ -148,3 +148,20 @@ func TestLateFollowerRecordIsFenced(t *testing.T) {
 		}
 	})
 }
+
+// The calls of Each on one node share a record, which the later call has written last.
+func TestNodeFollowsWhileAnyOfItsCallsDoes(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		e := jobOf(t, s, "a", election.Config{})
+		ctx := within(t, 10*time.Second)
+		earlier := natstest.Go(func() error { return e.Each(ctx, every(time.Hour), nil) })
+		defer func() { <-earlier }()
+		time.Sleep(time.Second)
+
+		e.Each(within(t, time.Second), every(time.Hour), nil)
+		time.Sleep(time.Second)
+		if err := e.CheckDelete(t.Context()); err == nil {
+			t.Error("CheckDelete = nil, want an error, because the earlier call still follows the schedule")
+		}
+	})
+}
