@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -25,8 +24,12 @@ func groups() *feature {
 			{name: "evict", do: seldom(evictMember), nestable: true},
 			{name: "delete group", do: seldom(deleteGroup)},
 		},
-		serve:     func(a *actor) { a.takeTurn(&a.inGroup, func() { serveGroup(a) }) },
-		converged: everyIndexHasAnOwner,
+		serve:         func(a *actor) { a.takeTurn(&a.inGroup, func() { pick(a.dice, serveGroup, serveTasks, serveTasks)(a) }) },
+		keys:          []string{"o.group.", "o.group.", "d.group."},
+		move:          func(operator *actor, p *process, away bool) { operator.setEvicted(groupName, p, away) },
+		converged:     everyIndexWorks,
+		compareStatus: compareIndexHolders,
+		stalled:       stalledGroup,
 	}
 }
 
@@ -58,7 +61,7 @@ func (a *actor) newMember() (*member, balance.Config) {
 	m.owner = "the group"
 	cfg := balance.Config{
 		Group: groupName, Mode: r.groupMode, Layout: r.groupLayout, Partitions: r.groupPartitions, Rejoin: r.groupRejoin,
-		MoveBudget: r.groupMoveBudget, Probation: time.Second,
+		Workers: a.groupWorkers, MoveBudget: r.groupMoveBudget, Probation: time.Second,
 		OnAssign: m.onAssign, OnRevoke: m.onRevoke, OnChange: m.onChange,
 	}
 	if !a.patient {
@@ -259,55 +262,9 @@ func evictMember(a *actor) {
 	pid := pick(a.dice, pids...)
 	a.call(fmt.Sprint("balance.Evict ", pid), func(ctx context.Context) error { return balance.Evict(ctx, a.node, groupName, pid, nil) })
 	a.pause()
-	a.restore(pid)
-}
-
-func (a *actor) restore(pid fabric.PID) error {
-	return a.call(fmt.Sprint("balance.Restore ", pid), func(ctx context.Context) error { return balance.Restore(ctx, a.node, groupName, pid) })
+	a.call(fmt.Sprint("balance.Restore ", pid), func(ctx context.Context) error { return balance.Restore(ctx, a.node, groupName, pid) })
 }
 
 func deleteGroup(a *actor) {
 	a.call("balance.Delete", func(ctx context.Context) error { return balance.Delete(ctx, a.node, groupName) })
-}
-
-func serveGroup(a *actor) {
-	m, cfg := a.newMember()
-	if m.join(cfg) != nil {
-		return
-	}
-	a.member.Store(m)
-	<-a.ctx.Done()
-	m.leave(a)
-}
-
-// everyIndexHasAnOwner compares what the callbacks have reported with an even division.
-func everyIndexHasAnOwner(actors []*actor) error {
-	var owned []int
-	for _, a := range actors {
-		m := a.member.Load()
-		if m == nil {
-			return fmt.Errorf("%s cannot join the group", a.name)
-		}
-		m.assignedMu.Lock()
-		count := len(m.assigned)
-		for i := range m.assigned {
-			owned = append(owned, i)
-		}
-		m.assignedMu.Unlock()
-
-		if want := max(a.run.groupPartitions/len(pids), 1); count != want {
-			for _, pid := range pids {
-				a.restore(pid) // an operation may have failed to undo its eviction
-			}
-			return fmt.Errorf("%s has %d indices, want %d", a.name, count, want)
-		}
-	}
-
-	slices.Sort(owned)
-	for want, got := range owned {
-		if got != want {
-			return fmt.Errorf("the members have the indices %v", owned)
-		}
-	}
-	return nil
 }

@@ -68,6 +68,13 @@ func (a *actor) call(what string, f func(context.Context) error) error {
 	return a.callWith(new(callbacks), what, f)
 }
 
+// callWithin is call with a fixed timeout, which the end of the workers does not shorten.
+func (a *actor) callWithin(timeout time.Duration, what string, f func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(a.ctx), timeout)
+	defer cancel()
+	return a.callUntil(ctx, new(callbacks), what, f)
+}
+
 // callWith is call for a function that waits for the callbacks cb.
 func (a *actor) callWith(cb *callbacks, what string, f func(context.Context) error) error {
 	ctx, cancel := a.newContext()

@@ -9,6 +9,8 @@ import (
 	"github.com/natsfabric/natsfabric/consume"
 )
 
+const consumerGroup = "consumers"
+
 // errInterrupted is the error of a handler that knows that the context of Handle has ended.
 var errInterrupted = errors.New("the context of Handle has ended")
 
@@ -24,12 +26,16 @@ func consumers() *feature {
 		},
 		setUp:     func(r *run) { r.stream.create(r) },
 		serve:     func(a *actor) { a.takeTurn(&a.inConsumerGroup, a.runConsumer) },
+		keys:      []string{"o.consumers.", "d.consumers."},
+		move:      func(operator *actor, p *process, away bool) { operator.setEvicted(consumerGroup, p, away) },
+		offerWork: func(a *actor) error { return a.run.stream.publishToEachPartition(a) },
 		converged: everyMessageIsHandled,
+		stalled:   stalledConsumers,
 	}
 }
 
 func (r *run) consumerConfig() consume.Config {
-	cfg := consume.Config{Stream: inputStream, Group: "consumers", KeyToken: 3}
+	cfg := consume.Config{Stream: inputStream, Group: consumerGroup, KeyToken: 3}
 	if r.consumerPartitioned {
 		cfg.PartitionToken = 2
 		cfg.Partitions = streamPartitions
@@ -100,7 +106,7 @@ func (a *actor) handleStream(c *consume.Consumer, cb *callbacks) {
 		defer time.AfterFunc(a.between(50*time.Millisecond, a.run.lease), cancel).Stop()
 	}
 
-	a.callUntil(ctx, cb, "Consumer.Handle", func(handleCtx context.Context) error {
+	err := a.callUntil(ctx, cb, "Consumer.Handle", func(handleCtx context.Context) error {
 		return c.Handle(handleCtx, func(ctx context.Context, m *consume.Message) error {
 			defer cb.enterWork(a, fmt.Sprintf("the handler (message %d, attempt %d)", m.Sequence, m.Attempt))()
 			defer a.hold("key "+m.Key, m.Token, whileHeld(ctx))()
@@ -124,6 +130,7 @@ func (a *actor) handleStream(c *consume.Consumer, cb *callbacks) {
 			return err
 		})
 	})
+	a.checkReturn("Consumer.Handle", err)
 }
 
 func skipOrRetry(a *actor) {
@@ -161,10 +168,8 @@ func replay(a *actor) {
 func everyMessageIsHandled(actors []*actor) error {
 	a := actors[0]
 	ledger := &a.run.stream
-	if err := ledger.publishLast(a); err != nil {
-		return err
-	}
 	if err := ledger.checkHandled(); err != nil {
+		repeatEvictions(actors, consumerGroup)
 		return err
 	}
 
@@ -175,4 +180,11 @@ func everyMessageIsHandled(actors []*actor) error {
 		}
 		return ledger.checkOutputs(ctx, a.run)
 	})
+}
+
+func stalledConsumers(s *stoppage) []string {
+	if s.run.stream.checkHandled() != nil {
+		return []string{consumerGroup}
+	}
+	return nil
 }

@@ -2,10 +2,14 @@ package random
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/status"
 )
 
 func elections() *feature {
@@ -19,8 +23,13 @@ func elections() *feature {
 			{name: "observe election", do: observeElection, nestable: true},
 			{name: "delete election", do: func(a *actor) { deleteElection(a, a.pickName("election")) }},
 		},
-		serve:     func(a *actor) { a.serveEachName("election", lead) },
-		converged: everyElectionHasALeader,
+		serve:         func(a *actor) { a.serveEachName("election", serveElection) },
+		leads:         true,
+		keys:          []string{"c.e.election", "e.election"},
+		move:          moveLeadership,
+		converged:     everyElectionHasALeader,
+		compareStatus: compareLeaders,
+		stalled:       stalledElections,
 	}
 }
 
@@ -42,9 +51,6 @@ func (a *actor) newElection(cfg election.Config) *election.Election {
 }
 
 func (a *actor) candidateConfig(name string) election.Config {
-	if a.patient {
-		return election.Config{Name: name}
-	}
 	return election.Config{
 		Name: name, Priority: a.below(3), Preempt: a.chance(70), HoldOnSuspend: a.chance(15),
 		Grace: pick(a.dice, 0, 0, a.run.lease/10),
@@ -67,16 +73,6 @@ func lead(a *actor, name string) {
 			defer cb.enterWork(a, "the function")()
 			stopWork := a.holdTerm(ctx, cfg, term)
 			defer stopWork()
-			if a.patient {
-				// It lets the workers lead too, for as long as they run.
-				select {
-				case <-a.run.faultsStopped:
-					<-ctx.Done()
-				case <-ctx.Done():
-				case <-time.After(a.run.tempo):
-				}
-				return nil
-			}
 
 			a.mayPanic()
 			if a.chance(30) {
@@ -85,6 +81,50 @@ func lead(a *actor, name string) {
 			return a.behave(ctx)
 		})
 	})
+}
+
+// serveElection stores checkpoints whenever it leads. While the workers run, it lets them lead too.
+func serveElection(a *actor, name string) {
+	cfg := election.Config{Name: name, Priority: a.below(2), HoldOnSuspend: a.chance(40), Service: a.run.electionService}
+	what := fmt.Sprintf("Election.Lead %s (priority %d, hold on suspend %t)", name, cfg.Priority, cfg.HoldOnSuspend)
+	yielded := false
+	err := a.callBlocking(what, func(ctx context.Context, cb *callbacks) error {
+		return a.newElection(cfg).Lead(ctx, func(ctx context.Context, term *election.Term) error {
+			defer cb.enterWork(a, "the function")()
+			defer a.holdTerm(ctx, cfg, term)()
+
+			yielded = !a.run.workersAreDone()
+			if yielded {
+				sleep(ctx, a.run.tempo)
+				return nil
+			}
+			for ctx.Err() == nil {
+				err := a.recordEffect(name, term.Put(fabric.Held(ctx), "checkpoint", a.newData()))
+				if errors.Is(err, election.ErrFenced) {
+					return err
+				}
+				a.awaitNextUnit(ctx)
+			}
+			return nil
+		})
+	})
+	if !yielded {
+		a.checkReturn(what, err)
+	}
+}
+
+func moveLeadership(operator *actor, p *process, away bool) {
+	for _, name := range operator.run.allNames("election") {
+		var to fabric.PID
+		if !away {
+			to = p.node.PID()
+		} else if operator.run.holders.holderOf(name) != p {
+			continue
+		}
+		operator.callWithin(operator.moveTimeout(), fmt.Sprintf("Election.AskTransfer %s to %q", name, to), func(ctx context.Context) error {
+			return errorOf(operator.newElection(election.Config{Name: name}).AskTransfer(ctx, to))
+		})
+	}
 }
 
 func campaign(a *actor) {
@@ -172,6 +212,10 @@ func everyElectionHasALeader(actors []*actor) error {
 			return fmt.Errorf("nobody leads %s", name)
 		}
 
+		if r.effects.lastBy(name) != holder {
+			return fmt.Errorf("%s leads %s, but has stored no checkpoint", holder.name, name)
+		}
+
 		for _, a := range actors {
 			err := a.call("Election.Leader "+name, func(ctx context.Context) error {
 				ctx, cancel := context.WithTimeout(ctx, time.Second)
@@ -180,7 +224,7 @@ func everyElectionHasALeader(actors []*actor) error {
 				if leader, err := e.Leader(ctx); err != nil || leader.PID != holder.node.PID() {
 					return fmt.Errorf("%s sees the leader %q of %s, want %s: %v", a.name, leader.PID, name, holder.name, err)
 				}
-				if waiting, err := e.Waiting(ctx); err != nil || len(waiting) != len(pids)-1 {
+				if waiting, err := e.Waiting(ctx); err != nil || len(waiting) != countCandidates(actors)-1 {
 					return fmt.Errorf("%s sees the candidates %v of %s, want all but %s: %v", a.name, waiting, name, holder.name, err)
 				}
 				return nil
@@ -189,6 +233,42 @@ func everyElectionHasALeader(actors []*actor) error {
 				return err
 			}
 		}
+	}
+	return nil
+}
+
+// countCandidates returns on how many nodes the services may lead.
+func countCandidates(actors []*actor) (count int) {
+	for _, a := range actors {
+		if a.mayLead {
+			count++
+		}
+	}
+	return count
+}
+
+func compareLeaders(r *run, _ []*actor, snapshot *status.Fabric) error {
+	for _, name := range r.allNames("election") {
+		i := slices.IndexFunc(snapshot.Elections, func(e status.Election) bool { return e.Name == name })
+		if i < 0 {
+			return fmt.Errorf("it does not list %s", name)
+		}
+
+		var want fabric.PID
+		if holder := r.holders.holderOf(name); holder != nil {
+			want = holder.node.PID()
+		}
+		if got := snapshot.Elections[i].PID; got != want {
+			return fmt.Errorf("it shows the leader %q of %s, want %q", got, name, want)
+		}
+	}
+	return nil
+}
+
+// stalledElections leaves out an election that is no service, and whose leader has resigned.
+func stalledElections(s *stoppage) []string {
+	if s.crashed || s.run.electionService {
+		return s.run.allNames("election")
 	}
 	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/natsfabric/natsfabric/fabric"
 )
@@ -31,13 +30,12 @@ func messaging() *feature {
 			{name: "accept stream", do: acceptStream},
 			{name: "members", do: watchMembers},
 		},
+		setUp: lowerMaxPayload,
 		serve: func(a *actor) {
-			a.concurrently(handleInbox, handleService, func(a *actor) {
-				for a.ctx.Err() == nil && readStream(a, a.ctx) == nil {
-				}
-			})
+			a.concurrently(handleInbox, handleService, readStreams, greetNewMembers, greetAllMembers)
 		},
-		converged: membersReachEachOther,
+		converged: everyGreetingArrives,
+		probe:     exchangeMessages,
 	}
 }
 
@@ -56,17 +54,18 @@ func (a *actor) echo(cb *callbacks) func(context.Context, *fabric.Message) ([]by
 }
 
 func (a *actor) checkFirstArrival(m *fabric.Message) {
+	_, again := a.received.LoadOrStore(string(m.Data), true)
 	if m.Mode == fabric.Durable || m.Topic != "" {
 		return // it is redelivered after a failure, or each handler gets a copy
 	}
-	if _, again := a.received.LoadOrStore(string(m.Data), true); again {
-		failf("duplicate: %s gets the message %s again", a.label, m.Data)
+	if again {
+		failf("duplicate: %s gets the message %.60s again", a.label, m.Data)
 	}
 }
 
 func (a *actor) checkReply(request []byte, reply *fabric.Message, err error) error {
 	if err == nil && !bytes.Equal(reply.Data, request) {
-		failf("wrong reply: %s gets %q for the request %q", a.label, reply.Data, request)
+		failf("wrong reply: %s gets %.60q for the request %.60q", a.label, reply.Data, request)
 	}
 	return err
 }
@@ -80,9 +79,10 @@ func handleMessages(a *actor) {
 }
 
 func handleInbox(a *actor) {
-	a.callBlocking("Node.Handle", func(ctx context.Context, cb *callbacks) error {
+	err := a.callBlocking("Node.Handle", func(ctx context.Context, cb *callbacks) error {
 		return a.node.Handle(ctx, 1+a.below(3), a.echo(cb))
 	})
+	a.checkReturn("Node.Handle", err)
 }
 
 func handleByKey(a *actor) {
@@ -93,22 +93,22 @@ func handleByKey(a *actor) {
 }
 
 func handleService(a *actor) {
-	a.callBlocking("Node.Serve", func(ctx context.Context, cb *callbacks) error {
+	err := a.callBlocking("Node.Serve", func(ctx context.Context, cb *callbacks) error {
 		return a.node.Serve(ctx, serviceName, 1+a.below(3), a.echo(cb))
 	})
+	a.checkReturn("Node.Serve", err)
 }
 
 func request(a *actor) {
 	if a.chance(50) {
-		a.requestFrom(pick(a.dice, pids...))
+		a.requestFrom(pick(a.dice, pids...), a.newData())
 	} else {
 		a.anycast()
 	}
 }
 
-func (a *actor) requestFrom(to fabric.PID) error {
-	data := a.newData()
-	return a.call(fmt.Sprint("Node.Request to ", to), func(ctx context.Context) error {
+func (a *actor) requestFrom(to fabric.PID, data []byte) error {
+	return a.call(fmt.Sprintf("Node.Request of %d bytes to %s", len(data), to), func(ctx context.Context) error {
 		reply, err := a.node.Request(ctx, to, data)
 		return a.checkReply(data, reply, err)
 	})
@@ -126,19 +126,19 @@ func send(a *actor) {
 	to := pick(a.dice, fabric.Everyone, pick(a.dice, pids...), pick(a.dice, pids...))
 	mode := pick(a.dice, fabric.Fast, fabric.Acked, fabric.Reliable, fabric.Durable)
 	for range 1 + a.below(3) {
-		a.sendTo(to, mode)
+		a.sendTo(to, mode, a.newData())
 	}
 	if a.chance(30) {
 		a.call("Node.Flush", a.node.Flush)
 	}
 }
 
-func (a *actor) sendTo(to fabric.PID, mode fabric.Mode) error {
-	m := &fabric.Message{To: to, Mode: mode, Data: a.newData()}
+func (a *actor) sendTo(to fabric.PID, mode fabric.Mode, data []byte) error {
+	m := &fabric.Message{To: to, Mode: mode, Data: data}
 	if mode == fabric.Acked {
 		m.Ack = pick(a.dice, fabric.Accepted, fabric.Handled)
 	}
-	return a.call(fmt.Sprintf("Node.SendMsg %v to %s: %s", mode, to, m.Data), func(ctx context.Context) error {
+	return a.call(fmt.Sprintf("Node.SendMsg %v to %s: %.60s", mode, to, m.Data), func(ctx context.Context) error {
 		return a.node.SendMsg(ctx, m)
 	})
 }
@@ -218,6 +218,15 @@ func acceptStream(a *actor) {
 	a.call("Node.AcceptStream", func(ctx context.Context) error { return readStream(a, ctx) })
 }
 
+func readStreams(a *actor) {
+	for a.ctx.Err() == nil {
+		if err := readStream(a, a.ctx); err != nil {
+			a.checkReturn("Node.AcceptStream", err)
+			return
+		}
+	}
+}
+
 // readStream returns only the error of AcceptStream, because a writer may abort.
 func readStream(a *actor, ctx context.Context) error {
 	in, err := a.node.AcceptStream(ctx)
@@ -227,9 +236,14 @@ func readStream(a *actor, ctx context.Context) error {
 	defer in.Close()
 	defer context.AfterFunc(ctx, func() { in.Close() })() // Read takes no context
 
-	if size, err := io.Copy(io.Discard, in); err == nil && size != in.Size {
-		failf("incomplete byte stream: %s has read %d of %d bytes without an error", a.label, size, in.Size)
+	data, err := io.ReadAll(in)
+	if err != nil {
+		return nil
 	}
+	if int64(len(data)) != in.Size {
+		failf("incomplete byte stream: %s has read %d of %d bytes without an error", a.label, len(data), in.Size)
+	}
+	a.received.Store(string(data), true)
 	return nil
 }
 
@@ -244,27 +258,4 @@ func watchMembers(a *actor) {
 		"Node.SetMetaKey":    func(ctx context.Context) error { return a.node.SetMetaKey(ctx, "key", string(a.newData())) },
 		"Node.DeleteMetaKey": func(ctx context.Context) error { return a.node.DeleteMetaKey(ctx, "key") },
 	})
-}
-
-func membersReachEachOther(actors []*actor) error {
-	for _, a := range actors {
-		view := a.node.View()
-		for _, peer := range actors {
-			isPeer := func(m fabric.Member) bool {
-				return m.PID == peer.node.PID() && m.Incarnation == peer.node.Incarnation()
-			}
-			if !slices.ContainsFunc(view.Members, isPeer) {
-				return fmt.Errorf("the view of %s lacks %s", a.name, peer.name)
-			}
-		}
-	}
-
-	for i, a := range actors {
-		next := pids[(i+1)%len(pids)]
-		err := errors.Join(a.requestFrom(next), a.anycast(), a.sendTo(next, fabric.Reliable), a.sendTo(next, fabric.Durable))
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }

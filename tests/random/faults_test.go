@@ -2,6 +2,8 @@ package random
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -14,35 +16,66 @@ type fault struct {
 }
 
 func allFaults() []fault {
-	return []fault{
-		{"cut", cutWith((*natstest.Link).Cut)},
+	return append([]fault{
 		{"cut replies", cutWith((*natstest.Link).CutReplies)},
 		{"sever", cutWith((*natstest.Link).Sever)},
 		{"close connections", func(_ *host, a *actor) { a.link.Kill() }},
-		{"leave", leave},
 		{"drain", drain},
 		{"leave in an outage", leaveInOutage},
+		{"restart server", restartServerWith(func(*run) {})},
+		{"change distance", changeDistance},
+	}, returnFaults()...)
+}
+
+// returnFaults are those after which a process, a write or some work returns to a fabric that has
+// continued without it.
+func returnFaults() []fault {
+	return []fault{
+		{"cut", cutWith((*natstest.Link).Cut)},
+		{"leave", leave},
 		{"crash", crash},
-		{"restart server", restartServer},
+		{"lose store", restartServerWith((*run).deleteStore)},
+		{"move and return", moveAndReturn},
+		{"late writes", deliverWritesLate},
+		{"late writes", deliverWritesLate}, // twice, because it has many variants
+		{"late leave", deliverLeaveLate},
+		{"brief lapse", lapseBriefly},
 	}
 }
 
 func (h *host) injectFaults(ctx context.Context) {
 	r := h.run
 	for len(r.faults) > 0 && sleep(ctx, h.dice.between(r.tempo, longestFaultPeriod)) {
-		h.replaceEndedProcess()
-		a := r.newActor(ctx, h.process(), "operator", h.dice)
-		f := pick(h.dice, r.faults...)
-		a.logf("fault: %s", f.name)
-		f.inject(h, a)
-		a.logf("fault is over: %s", f.name)
+		h.injectFault(ctx)
 	}
+}
+
+func (h *host) injectFault(ctx context.Context) {
+	h.replaceEndedProcess()
+	a := h.run.newActor(ctx, h.process(), "operator", h.dice)
+	f := pick(h.dice, h.run.faults...)
+	a.logf("fault: %s", f.name)
+	f.inject(h, a)
+	a.logf("fault is over: %s", f.name)
 }
 
 // outage waits for a time that may be much shorter than the lease, or longer.
 func (a *actor) outage() {
 	lease := a.run.lease
-	time.Sleep(pick(a.dice, a.between(time.Millisecond, lease), a.between(lease/2, lease*3/2)))
+	time.Sleep(pick(a.dice, a.between(time.Millisecond, lease), a.between(lease/2, lease*3/2), a.longOutage()))
+}
+
+// longOutage returns a time in which the other processes take over.
+func (a *actor) longOutage() time.Duration { return a.between(a.run.lease*5/4, a.run.lease*2) }
+
+// restart starts the host's next process at once, after a moment, or after a few leases.
+func (h *host) restart(a *actor) {
+	if a.chance(25) {
+		sleep(a.ctx, a.between(a.run.lease, 3*a.run.lease))
+	} else {
+		a.pause()
+	}
+	h.startProcess()
 }
 
 func cutWith(cut func(*natstest.Link)) func(*host, *actor) {
@@ -59,7 +92,7 @@ func cutWith(cut func(*natstest.Link)) func(*host, *actor) {
 func leave(h *host, a *actor) {
 	a.patient = a.chance(50)
 	a.endNode("Node.Leave", a.node.Leave)
-	h.startProcess()
+	h.restart(a)
 }
 
 func drain(h *host, a *actor) {
@@ -73,7 +106,7 @@ func drain(h *host, a *actor) {
 			}
 		},
 	)
-	h.startProcess()
+	h.restart(a)
 }
 
 // leaveInOutage lets the last writes of a node arrive when the next one may be running.
@@ -92,28 +125,52 @@ func leaveInOutage(h *host, a *actor) {
 	)
 }
 
-// crash cuts the node off permanently. Goroutines cannot be killed, so the node also leaves.
 func crash(h *host, a *actor) {
 	a.link.Sever()
-	background := a.fork(a.ctx)
-	a.run.ending.Go(func() { background.endNode("Node.Leave", a.node.Leave) })
-	a.pause()
-	h.startProcess()
+	a.endInBackground()
+	h.restart(a)
 }
 
-func restartServer(_ *host, a *actor) {
-	if !a.run.restarting.TryLock() {
-		return
-	}
-	defer a.run.restarting.Unlock()
+// endInBackground ends a node that is cut off permanently. Goroutines cannot be killed, so it leaves.
+func (a *actor) endInBackground() {
+	background := a.fork(a.ctx)
+	a.run.ending.Go(func() { background.endNode("Node.Leave", a.node.Leave) })
+}
 
-	a.run.server.Stop()
-	a.outage()
-	a.run.server.Start()
+// restartServerWith returns a fault that calls whileDown between the stop and the start.
+func restartServerWith(whileDown func(*run)) func(*host, *actor) {
+	return func(_ *host, a *actor) {
+		if !a.run.restarting.TryLock() {
+			return
+		}
+		defer a.run.restarting.Unlock()
+
+		a.run.server.Stop()
+		whileDown(a.run)
+		a.outage()
+		a.run.server.Start()
+	}
+}
+
+// deleteStore deletes all streams of the stopped server, except those that the stream ledger checks.
+func (r *run) deleteStore() {
+	r.stream.mayReplay.Store(true)
+	streams := filepath.Join(r.server.StoreDir(), "jetstream", "*", "streams", "*")
+	for _, dir := range natstest.Must(filepath.Glob(streams))(r.t) {
+		if name := filepath.Base(dir); name != inputStream && name != outputStream {
+			natstest.Check(r.t, os.RemoveAll(dir))
+		}
+	}
+}
+
+// changeDistance outlasts the fault. Several of its round trips still count as prompt.
+func changeDistance(_ *host, a *actor) {
+	a.link.Delay(pick(a.dice, 0, a.between(time.Millisecond, promptly/10), promptly/10))
 }
 
 // endNode calls Leave or Drain. Whatever they return, the node holds nothing afterwards.
 func (a *actor) endNode(name string, end func(context.Context) error) {
+	a.stopping.Store(true)
 	err := a.call(name, end)
 	if err == nil {
 		a.left.Store(true)

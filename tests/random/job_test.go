@@ -3,16 +3,15 @@ package random
 import (
 	"context"
 	"fmt"
-	"sync"
+	"slices"
 	"time"
 
 	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/status"
 )
 
-const jobInterval = 500 * time.Millisecond
-
-// A jobLedger has the names of the jobs that have succeeded since the faults stopped.
-type jobLedger struct{ succeeded sync.Map }
+// dailyJob is never due during a seed, so no run repairs its record.
+const dailyJob = "daily"
 
 func jobs() *feature {
 	return &feature{
@@ -25,8 +24,17 @@ func jobs() *feature {
 			{name: "pause job", do: pauseJob},
 			{name: "delete job", do: func(a *actor) { deleteElection(a, a.pickName("job")) }},
 		},
-		serve:     func(a *actor) { a.serveEachName("job", followSchedule) },
-		converged: everyJobRuns,
+		serve: func(a *actor) {
+			a.concurrently(
+				func(a *actor) { a.serveEachName("job", followSchedule) },
+				func(a *actor) { followSchedule(a, dailyJob) },
+			)
+		},
+		leads:         true,
+		keys:          []string{"c.e.job", "e.job"},
+		converged:     everyJobRuns,
+		compareStatus: compareJobHosts,
+		stalled:       func(s *stoppage) []string { return s.run.allJobs() },
 	}
 }
 
@@ -39,11 +47,8 @@ func (a *actor) job(name string, cb *callbacks) func(context.Context, *election.
 	return func(ctx context.Context, term *election.Term) error {
 		defer cb.enterWork(a, "the job")()
 		defer a.hold(name, term.Token(), whileHeld(ctx))()
-		if a.run.faultsHaveStopped() {
-			a.run.jobs.succeeded.Store(name, true)
-		}
 		if a.patient {
-			return nil
+			return a.recordEffect(name, nil)
 		}
 
 		a.mayPanic()
@@ -78,12 +83,19 @@ func runJob(a *actor) {
 }
 
 func followSchedule(a *actor, name string) {
-	a.callBlocking("Election.Each "+name, func(ctx context.Context, cb *callbacks) error {
+	interval := a.run.jobInterval
+	if name == dailyJob {
+		interval = 24 * time.Hour
+	}
+
+	what := "Election.Each " + name
+	err := a.callBlocking(what, func(ctx context.Context, cb *callbacks) error {
 		job := a.job(name, cb)
-		return a.newJob(name).Each(ctx, election.Every(jobInterval), func(ctx context.Context, term *election.Term, _ time.Time) error {
+		return a.newJob(name).Each(ctx, election.Every(interval), func(ctx context.Context, term *election.Term, _ time.Time) error {
 			return job(ctx, term)
 		})
 	})
+	a.checkReturn(what, err)
 }
 
 func controlJob(a *actor) {
@@ -107,8 +119,23 @@ func pauseJob(a *actor) {
 func everyJobRuns(actors []*actor) error {
 	r := actors[0].run
 	for _, name := range r.allNames("job") {
-		if _, ok := r.jobs.succeeded.Load(name); !ok {
-			return fmt.Errorf("%s has not run since the faults stopped", name)
+		if r.effects.lastBy(name) == nil {
+			return fmt.Errorf("%s has not run", name)
+		}
+	}
+	return nil
+}
+
+func (r *run) allJobs() []string { return append(r.allNames("job"), dailyJob) }
+
+func compareJobHosts(r *run, actors []*actor, snapshot *status.Fabric) error {
+	for _, name := range r.allJobs() {
+		i := slices.IndexFunc(snapshot.Jobs, func(j status.Job) bool { return j.Name == name })
+		if i < 0 {
+			return fmt.Errorf("it does not list the job %s", name)
+		}
+		if got, want := len(snapshot.Jobs[i].Hosts), countCandidates(actors); got != want {
+			return fmt.Errorf("it shows %d hosts of %s, want %d", got, name, want)
 		}
 	}
 	return nil

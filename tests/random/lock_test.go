@@ -3,9 +3,10 @@ package random
 import (
 	"context"
 	"fmt"
-	"time"
 
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/lock"
+	"github.com/natsfabric/natsfabric/status"
 )
 
 // lockLimits makes the second lock a semaphore.
@@ -21,8 +22,11 @@ func locks() *feature {
 			{name: "revoke", do: revokeLock, nestable: true},
 			{name: "inspect lock", do: inspectLock, nestable: true},
 		},
-		serve:     doLocked,
-		converged: everyNodeGetsEveryLock,
+		serve:         func(a *actor) { a.serveEachName("lock", serveLock) },
+		leads:         true,
+		keys:          []string{"n._.lock."},
+		converged:     everyNodeGetsEveryLock,
+		compareStatus: compareLockHolders,
 	}
 }
 
@@ -35,8 +39,10 @@ func (a *actor) holdLock(ctx context.Context, held *lock.Lock) (release func()) 
 	if held.Slot() < 1 || held.Slot() > lockLimits[held.Name()] {
 		failf("too many holders of %s: %s has slot %d", held.Name(), a.label, held.Slot())
 	}
-	return a.hold(fmt.Sprintf("%s slot %d", held.Name(), held.Slot()), held.Token(), whileHeld(ctx))
+	return a.hold(slotName(held.Name(), held.Slot()), held.Token(), whileHeld(ctx))
 }
+
+func slotName(lockName string, slot int) string { return fmt.Sprint(lockName, " slot ", slot) }
 
 func doLocked(a *actor) {
 	name := a.pickName("lock")
@@ -100,28 +106,58 @@ func inspectLock(a *actor) {
 	})
 }
 
-func everyNodeGetsEveryLock(actors []*actor) error {
-	for _, a := range actors {
-		for _, name := range a.run.allNames("lock") {
-			locker, err := a.newLocker(name)
-			if err != nil {
-				return err
+// serveLock takes the lock once. It keeps it for so long that the three nodes need all slots, and
+// so briefly that each gets a turn in every lease.
+func serveLock(a *actor, name string) {
+	locker, err := a.newLocker(name)
+	if err != nil {
+		return
+	}
+	a.callBlocking("Locker.Do "+name, func(ctx context.Context, cb *callbacks) error {
+		return locker.Do(ctx, name, func(ctx context.Context, held *lock.Lock) error {
+			defer cb.enterWork(a, "the function")()
+			defer a.holdLock(ctx, held)()
+			a.recordEffect(name+" at "+a.name, nil)
+			a.recordEffect(slotName(name, held.Slot()), nil)
+			if a.run.workersAreDone() {
+				sleep(ctx, a.between(a.run.lease/6, a.run.lease/5))
 			}
-			err = a.call("Locker.Acquire all slots of "+name, func(ctx context.Context) error {
-				ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-				defer cancel()
-				for range lockLimits[name] {
-					held, err := locker.Acquire(ctx, name)
-					if err != nil {
-						return err
-					}
-					defer held.Release(ctx)
-					defer a.holdLock(held.Context(), held)()
-				}
-				return nil
-			})
-			if err != nil {
-				return err
+			return nil
+		})
+	})
+}
+
+func everyNodeGetsEveryLock(actors []*actor) error {
+	r := actors[0].run
+	for _, name := range r.allNames("lock") {
+		for _, a := range actors {
+			if a.mayLead && r.effects.lastBy(name+" at "+a.name) == nil {
+				return fmt.Errorf("%s has not got %s", a.name, name)
+			}
+		}
+		for slot := 1; slot <= min(lockLimits[name], countCandidates(actors)); slot++ {
+			if r.effects.lastBy(slotName(name, slot)) == nil {
+				return fmt.Errorf("nobody has got %s", slotName(name, slot))
+			}
+		}
+	}
+	return nil
+}
+
+// compareLockHolders accepts a holder that has not learned of its slot yet, or is releasing it.
+func compareLockHolders(r *run, _ []*actor, snapshot *status.Fabric) error {
+	shown := map[string]fabric.PID{}
+	for _, l := range snapshot.Locks.Busiest {
+		for _, holder := range l.Holders {
+			shown[slotName(l.Name, holder.Slot)] = holder.PID
+		}
+	}
+
+	for _, name := range r.allNames("lock") {
+		for slot := 1; slot <= lockLimits[name]; slot++ {
+			resource := slotName(name, slot)
+			if holder := r.holders.holderOf(resource); holder != nil && shown[resource] != holder.node.PID() {
+				return fmt.Errorf("it shows the holder %q of %s, want %s", shown[resource], resource, holder.name)
 			}
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/balance"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/status"
 )
 
 // A feature is a part of the API with its operations.
@@ -20,8 +22,26 @@ type feature struct {
 	setUp func(*run)
 	// serve uses the feature as a healthy service would, until the actor's context or its node ends.
 	serve func(*actor)
-	// converged reports what does not work yet, when the faults have stopped and all nodes serve.
+	// leads is set if only a node that may lead can serve.
+	leads bool
+
+	// The remaining fields may be nil, except for converged.
+
+	// keys begin the bucket's keys at whose writes a fault may aim.
+	keys []string
+	// move asks that the work of p go to other processes, or come back.
+	move func(operator *actor, p *process, away bool)
+
+	// offerWork gives the services something to do.
+	offerWork func(*actor) error
+	// converged reports what has not worked during the last lease. It gets an actor on each node.
 	converged func(actors []*actor) error
+	// probe makes calls that must succeed at the first attempt, once all features have converged.
+	probe func(actors []*actor) error
+	// compareStatus reports how the snapshot differs from what the services on these nodes do.
+	compareStatus func(r *run, actors []*actor, snapshot *status.Fabric) error
+	// stalled returns the names of the work that status must report after a stoppage.
+	stalled func(s *stoppage) []string
 }
 
 // An operation ends every object that it creates.
@@ -44,6 +64,9 @@ type plan struct {
 	operations []operation // an operation that is listed twice runs twice as often
 	faults     []fault
 	calls      int // how many calls the workers make together
+	// episodes is how often a plan without workers injects a few faults and awaits the recovery.
+	episodes int
+	stoppage bool // the episodes are followed by a stoppage
 
 	lease       time.Duration
 	tempo       time.Duration // the longest pause of a worker or a callback
@@ -51,7 +74,10 @@ type plan struct {
 	slowPercent int           // of the delay points
 	services    int           // how many nodes serve the features during the faults
 	names       int           // how many elections, jobs and locks there are
+	jobInterval time.Duration
+	roles       bool // only the first host may lead and coordinate
 
+	electionService     bool
 	groupMode           balance.Mode
 	groupLayout         balance.Layout
 	groupPartitions     int
@@ -59,12 +85,26 @@ type plan struct {
 	groupRejoin         time.Duration
 	consumerOutput      bool
 	consumerPartitioned bool
+
+	// falsifyStatus, if not nil, changes each snapshot. It is for planted bugs.
+	falsifyStatus func(*status.Fabric)
 }
 
-// newPlan returns a wide mix of many features, or a narrow mix of one. Some bugs need two features
-// to meet, and others need many attempts at the same few calls.
+// newPlan returns a plan with workers, or one in which only the services run. Consecutive seeds
+// take turns, so that a short range has every kind of plan.
 func newPlan(seed uint64) plan {
 	d := newDice(seed)
+	p := basicPlan(d)
+	turns := uint64(len(allFeatures()) + 2)
+	if turn := int(seed % (2 * turns)); turn < int(turns) {
+		p.addWorkers(d, turn)
+	} else {
+		p.addEpisodes(d, turn-int(turns))
+	}
+	return p
+}
+
+func basicPlan(d *dice) plan {
 	p := plan{
 		lease:               pick(d, 2*time.Second, 2*time.Second, 3*time.Second),
 		tempo:               pick(d, 20*time.Millisecond, 200*time.Millisecond, time.Second),
@@ -72,6 +112,7 @@ func newPlan(seed uint64) plan {
 		slowPercent:         pick(d, 2, 5, 15, 30),
 		services:            pick(d, 0, 0, 1, 1, 2),
 		names:               pick(d, 1, 2, 3),
+		jobInterval:         500 * time.Millisecond,
 		groupMode:           pick(d, balance.Default, balance.StrictIndex, balance.StrictIndex, balance.StrictEpoch),
 		groupMoveBudget:     pick(d, 0, 0, -1),
 		groupRejoin:         pick(d, 0, 0, 500*time.Millisecond),
@@ -83,10 +124,14 @@ func newPlan(seed uint64) plan {
 	} else {
 		p.groupLayout = pick(d, balance.Contiguous, balance.Sticky)
 	}
+	return p
+}
 
-	// Consecutive seeds take turns, so that a short range has every kind of mix.
+// addWorkers chooses a wide mix of many features, or a narrow mix of one. Some bugs need two
+// features to meet, and others need many attempts at the same few calls.
+func (p *plan) addWorkers(d *dice, turn int) {
 	all := allFeatures()
-	if turn := int(seed % uint64(len(all)+2)); turn < len(all) {
+	if turn < len(all) {
 		p.features = all[turn : turn+1]
 		p.calls = all[turn].calls
 	} else {
@@ -110,23 +155,62 @@ func newPlan(seed uint64) plan {
 			p.faults = append(p.faults, f)
 		}
 	}
-	return p
 }
+
+// addEpisodes lets every node serve from the start. No worker moves the work or restarts a call,
+// which would repair what a fault has left stuck.
+func (p *plan) addEpisodes(d *dice, turn int) {
+	switch all := allFeatures(); {
+	case turn < len(all):
+		p.features = all[turn : turn+1]
+	case turn == len(all):
+		p.features = []*feature{groups()} // they have the most settings
+	default:
+		p.features = slices.DeleteFunc(all, func(f *feature) bool { return f != all[0] && d.chance(50) })
+	}
+	p.episodes = pick(d, 1, 2, 2)
+	p.stoppage = d.chance(50) && slices.ContainsFunc(p.features, func(f *feature) bool { return f.stalled != nil })
+	p.services = len(pids)
+	p.lease = pick(d, 3*time.Second, fabric.DefaultLease)
+	p.names = pick(d, 1, 1, 2)
+	p.jobInterval = p.lease / 2
+	p.roles = d.chance(25) && !p.hasMailboxes() // only an admin creates its own mailbox
+	p.electionService = d.chance(50)
+
+	p.consumerPartitioned = true
+	p.groupMode = pick(d, balance.Default, balance.StrictIndex, balance.StrictIndex, balance.StrictEpoch, balance.StrictEpoch)
+	p.groupRejoin = pick(d, 0, 4*p.lease)
+	if d.chance(30) {
+		p.groupPartitions = 0
+	}
+
+	// A few kinds of fault, so that each is likely to be repeated.
+	for range 2 + d.below(3) {
+		p.faults = append(p.faults, pick(d, pick(d, allFaults(), returnFaults())...))
+	}
+}
+
+func (p plan) hasWorkers() bool { return p.episodes == 0 }
 
 func (p plan) hasMailboxes() bool {
 	return slices.ContainsFunc(p.features, func(f *feature) bool { return f.name == "messaging" })
 }
 
 func (p plan) String() string {
-	var operations, faults []string
+	var features, operations, faults []string
+	for _, f := range p.features {
+		features = append(features, f.name)
+	}
 	for _, op := range p.operations {
 		operations = append(operations, op.name)
 	}
 	for _, f := range p.faults {
 		faults = append(faults, f.name)
 	}
-	return fmt.Sprintf("operations %q, faults %q, lease %v, tempo %v, latency %v, %d%% slow points, %d services, "+
-		"%d names, group mode %d, layout %d, %d partitions, move budget %d, rejoin %v, consumer output %t, partitioned stream %t",
-		slices.Compact(operations), faults, p.lease, p.tempo, p.latency, p.slowPercent, p.services,
-		p.names, p.groupMode, p.groupLayout, p.groupPartitions, p.groupMoveBudget, p.groupRejoin, p.consumerOutput, p.consumerPartitioned)
+	return fmt.Sprintf("features %q, operations %q, faults %q, %d episodes, stoppage %t, lease %v, tempo %v, latency %v, "+
+		"%d%% slow points, %d services, %d names, roles %t, election service %t, group mode %d, layout %d, %d partitions, "+
+		"move budget %d, rejoin %v, consumer output %t, partitioned stream %t",
+		features, slices.Compact(operations), faults, p.episodes, p.stoppage, p.lease, p.tempo, p.latency,
+		p.slowPercent, p.services, p.names, p.roles, p.electionService, p.groupMode, p.groupLayout, p.groupPartitions,
+		p.groupMoveBudget, p.groupRejoin, p.consumerOutput, p.consumerPartitioned)
 }

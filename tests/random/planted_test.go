@@ -3,6 +3,7 @@ package random
 import (
 	"context"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/status"
 )
 
 // A plantedBug is an operation that looks to the checks as a bug of the library would.
@@ -80,13 +82,13 @@ func plantedBugs() map[string]plantedBug {
 		}, "wrong order"},
 		"term that is never resigned": {func(a *actor) {
 			a.newElection(election.Config{Name: "election0"}).Try(a.ctx)
-		}, "no convergence of elections"},
+		}, "no progress of elections"},
 		"lock that is never released": {func(a *actor) {
 			natstest.Must(a.newLocker("lock0"))(a.run.t).TryAcquire(a.ctx, "lock0")
-		}, "no convergence of locks"},
+		}, "no progress of locks"},
 		"member that never leaves": {func(a *actor) {
 			balance.Join(a.ctx, a.node, balance.Config{Group: groupName})
-		}, "no convergence of groups"},
+		}, "no progress of groups"},
 		"observer that never leaves": {func(a *actor) {
 			balance.Observe(a.ctx, a.node, balance.Config{Group: groupName})
 		}, "leaked goroutine when all objects have ended"},
@@ -94,8 +96,123 @@ func plantedBugs() map[string]plantedBug {
 	}
 }
 
-// plantedPlan returns a plan without faults, in which each node commits the bug once.
+// A plantedFault looks to the checks of progress and truth as a bug of the library would.
+type plantedFault struct {
+	feature       *feature
+	inject        func(*host, *actor) // may be nil
+	falsifyStatus func(*status.Fabric)
+	want          string
+}
+
+func plantedFaults() map[string]plantedFault {
+	return map[string]plantedFault{
+		"partition that stores nothing": {
+			feature: groups(), inject: dropWrites("d.group.checkpoint0"), want: "no progress of groups: index 0",
+		},
+		"leader that stores nothing": {
+			feature: elections(), inject: dropWrites("e.election0.checkpoint"), want: "no progress of elections",
+		},
+		"job that stays paused": {
+			feature: jobs(), want: "no progress of jobs",
+			inject: func(_ *host, a *actor) { a.newJob("job0").PauseJob(a.ctx, 0, "planted") },
+		},
+		"consumer that handles nothing": {
+			feature: consumers(), want: "no progress of consumers",
+			inject: func(_ *host, a *actor) { a.run.stream.keys[1000] = "planted" },
+		},
+		"process that does not rejoin": {
+			feature: locks(), want: "no progress of members",
+			inject: func(_ *host, a *actor) { a.link.Cut() },
+		},
+		"lost Reliable message": {
+			feature: messaging(), want: "no progress of messaging",
+			inject: func(_ *host, a *actor) { a.received.Clear() },
+		},
+		"requests that fail": {
+			feature: messaging(), want: "failure of messaging after the recovery",
+			inject: func(_ *host, a *actor) {
+				go a.node.Handle(a.ctx, 1, func(_ context.Context, m *fabric.Message) ([]byte, error) {
+					a.checkFirstArrival(m)
+					return nil, errCallback
+				})
+			},
+		},
+		"call that gives up": {
+			feature: locks(), want: "early return",
+			inject: func(_ *host, a *actor) {
+				a.patient = true
+				a.checkReturn("Planted.Run", errCallback)
+			},
+		},
+		"problem without a cause": {
+			feature: locks(), want: "wrong status: it has the problem",
+			falsifyStatus: func(f *status.Fabric) { f.Problems = append(f.Problems, status.Problem{Code: status.CodeNoLeader}) },
+		},
+		"missing member": {
+			feature: locks(), want: "wrong status: it does not list the member",
+			falsifyStatus: func(f *status.Fabric) { f.Members = f.Members[1:] },
+		},
+		"wrong leader": {
+			feature: elections(), want: "wrong status: it shows the leader",
+			falsifyStatus: func(f *status.Fabric) { f.Elections[0].PID = "planted" },
+		},
+		"missing job": {
+			feature: jobs(), want: "wrong status: it does not list the job",
+			falsifyStatus: func(f *status.Fabric) { f.Jobs = nil },
+		},
+		"missing holders of a lock": {
+			feature: locks(), want: "wrong status: it shows the holder",
+			falsifyStatus: func(f *status.Fabric) { f.Locks.Busiest = nil },
+		},
+		"missing holder of an index": {
+			feature: groups(), want: "wrong status: it shows the holder",
+			falsifyStatus: func(f *status.Fabric) { f.Groups[0].Members[0].Indices = "" },
+		},
+		"departed holder": {
+			feature: groups(), want: "wrong status: it shows a former process",
+			falsifyStatus: func(f *status.Fabric) { f.Groups[0].Members[0].Incarnation-- },
+		},
+		"stoppage without a problem": {
+			feature: elections(), want: "wrong status after the stoppage: election0 stands still",
+			falsifyStatus: func(f *status.Fabric) { f.Problems = nil },
+		},
+	}
+}
+
+// dropWrites returns a fault after which the writes of a key get no reply.
+func dropWrites(key string) func(*host, *actor) {
+	return func(_ *host, a *actor) {
+		a.run.server.Intercept(bucketSubject+key, func([]byte) []byte { return nil })
+	}
+}
+
+// plantedPlan returns the plan for a planted bug or a planted fault.
 func plantedPlan(name string) plan {
+	if planted, ok := plantedFaults()[name]; ok {
+		return planWithFault(name, planted)
+	}
+	return planWithBug(name)
+}
+
+// planWithFault returns a plan in which the fault strikes once, when the services are running.
+func planWithFault(name string, planted plantedFault) plan {
+	var once sync.Once
+	inject := func(h *host, a *actor) {
+		time.Sleep(2 * a.run.lease)
+		if planted.inject != nil {
+			once.Do(func() { planted.inject(h, a) })
+		}
+	}
+	return plan{
+		features: []*feature{planted.feature}, faults: []fault{{name, inject}}, falsifyStatus: planted.falsifyStatus,
+		episodes: 1, stoppage: true, services: len(pids), names: 1, electionService: true,
+		lease: fabric.DefaultLease, tempo: time.Second, jobInterval: time.Second,
+		groupMode: balance.StrictIndex, groupPartitions: 6, consumerPartitioned: true,
+	}
+}
+
+// planWithBug returns a plan without faults, in which each node commits the bug once.
+func planWithBug(name string) plan {
 	do := func(a *actor) {
 		if _, done := a.received.LoadOrStore(name, true); !done {
 			plantedBugs()[name].do(a.fork(a.run.t.Context())) // which does not end with the workers
@@ -113,14 +230,22 @@ func TestChecksFindPlantedBugs(t *testing.T) {
 	const seed = 7
 	program := childProgram(t)
 
+	wants := map[string]string{}
 	for name, bug := range plantedBugs() {
+		wants[name] = bug.want
+	}
+	for name, fault := range plantedFaults() {
+		wants[name] = fault.want
+	}
+
+	for name, want := range wants {
 		t.Run(name, func(t *testing.T) {
 			result := runChild(t, program, seed, name)
 			if result.err == nil {
-				t.Fatalf("the seed passes, want %q", bug.want)
+				t.Fatalf("the seed passes, want %q", want)
 			}
-			if got, _ := result.reason(); !strings.HasPrefix(strings.TrimPrefix(got, failurePrefix), bug.want) {
-				t.Errorf("the seed fails with %q, want %q", got, bug.want)
+			if got, _ := result.reason(); !strings.HasPrefix(strings.TrimPrefix(got, failurePrefix), want) {
+				t.Errorf("the seed fails with %q, want %q", got, want)
 			}
 		})
 	}

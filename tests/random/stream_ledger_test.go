@@ -27,7 +27,6 @@ const (
 type streamLedger struct {
 	js        jetstream.JetStream
 	mayReplay atomic.Bool // so outputs may be stored twice
-	hasLast   bool        // each key has got a message after the faults
 
 	mu      sync.Mutex
 	keys    map[uint64]string // of the messages whose publication was acknowledged, by sequence
@@ -77,14 +76,14 @@ func (l *streamLedger) publishKey(a *actor, key int) error {
 	return nil
 }
 
-// publishLast gives each key a message after the faults, once.
-func (l *streamLedger) publishLast(a *actor) error {
-	for key := 0; key < streamKeys && !l.hasLast; key++ {
+// publishToEachPartition uses one of the keys of each partition.
+func (l *streamLedger) publishToEachPartition(a *actor) error {
+	for partition := range streamPartitions {
+		key := partition + streamPartitions*a.below(streamKeys/streamPartitions)
 		if err := l.publishKey(a, key); err != nil {
 			return err
 		}
 	}
-	l.hasLast = true
 	return nil
 }
 

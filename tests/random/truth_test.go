@@ -1,0 +1,97 @@
+package random
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/status"
+)
+
+// mayOutlastItsCause reports whether the manual keeps a problem for a minute or more after the work
+// has resumed. Some of these need callbacks that fail, which only the workers have.
+func (r *run) mayOutlastItsCause(code status.Code) bool {
+	switch code {
+	case status.CodeLeaderFailing, status.CodeDeadLetters, status.CodeConsumerSkipped:
+		return true // a crash counts as a failure of the leader, and as an attempt at a message
+	case status.CodeWorkFailing, status.CodePreemptionLoop:
+		return r.hasWorkers()
+	}
+	return false
+}
+
+// readStatus reads as an operator does, over a new connection.
+func (r *run) readStatus() (*status.Fabric, error) {
+	nc := r.server.Connect()
+	defer nc.Close()
+	ctx, cancel := context.WithTimeout(r.t.Context(), r.lease)
+	defer cancel()
+
+	snapshot, err := status.Read(ctx, status.Config{Conn: nc, Cluster: clusterName, AllLocks: true})
+	if err != nil {
+		return nil, err
+	}
+	if r.falsifyStatus != nil {
+		r.falsifyStatus(snapshot)
+	}
+	for _, p := range snapshot.Problems {
+		logf("status has the problem %s: %s", p.Code, p.Text)
+	}
+	if len(snapshot.Unread) > 0 {
+		return nil, fmt.Errorf("it lacks %v", snapshot.Unread)
+	}
+	return snapshot, nil
+}
+
+// checkStatusOfRunningWork is for a fabric in which all work has just had an effect.
+func (r *run) checkStatusOfRunningWork(actors []*actor) error {
+	snapshot, err := r.readStatus()
+	if err != nil {
+		return err
+	}
+
+	for _, p := range snapshot.Problems {
+		if !r.mayOutlastItsCause(p.Code) {
+			return fmt.Errorf("it has the problem %s although all work runs: %s", p.Code, p.Text)
+		}
+	}
+	for _, a := range actors {
+		if m := snapshot.Member(a.node.PID()); m == nil || !a.is(m.PID, m.Incarnation) {
+			return fmt.Errorf("it does not list the member %s", a.name)
+		}
+	}
+	return r.compareStatus(actors, snapshot)
+}
+
+// compareStatus checks the leaders and holders. actors are on the nodes whose services run.
+func (r *run) compareStatus(actors []*actor, snapshot *status.Fabric) error {
+	for _, g := range snapshot.Groups {
+		for _, holder := range g.Members {
+			if holder.Count > 0 && holder.Standing != "away" && !serves(actors, holder.PID, holder.Incarnation) {
+				return fmt.Errorf("it shows a former process of %s as a holder in %s", holder.PID, g.Name)
+			}
+		}
+	}
+
+	for _, f := range r.features {
+		if f.compareStatus == nil {
+			continue
+		}
+		if err := f.compareStatus(r, actors, snapshot); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func serves(actors []*actor, pid fabric.PID, incarnation uint64) bool {
+	return slices.ContainsFunc(actors, func(a *actor) bool { return a.is(pid, incarnation) })
+}
+
+// hasProblemWith reports whether a problem names the election, job or group.
+func hasProblemWith(snapshot *status.Fabric, name string) bool {
+	return slices.ContainsFunc(snapshot.Problems, func(p status.Problem) bool {
+		return p.Election == name || p.Group == name || slices.Contains(p.Also, name)
+	})
+}
