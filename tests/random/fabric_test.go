@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 
 	"github.com/natsfabric/natsfabric/fabric"
 )
@@ -215,36 +216,42 @@ func writeStream(a *actor) {
 }
 
 func acceptStream(a *actor) {
-	a.call("Node.AcceptStream", func(ctx context.Context) error { return readStream(a, ctx) })
+	a.call("Node.AcceptStream", func(ctx context.Context) error {
+		in, err := a.node.AcceptStream(ctx)
+		if err == nil {
+			readStream(ctx, a, in)
+		}
+		return err
+	})
 }
 
+// readStreams reads each stream in a goroutine of its own. One whose abort was lost blocks its
+// reader until it times out.
 func readStreams(a *actor) {
-	for a.ctx.Err() == nil {
-		if err := readStream(a, a.ctx); err != nil {
+	var readers sync.WaitGroup
+	defer readers.Wait()
+	for {
+		in, err := a.node.AcceptStream(a.ctx)
+		if err != nil {
 			a.checkReturn("Node.AcceptStream", err)
 			return
 		}
+		readers.Go(func() { readStream(a.ctx, a, in) })
 	}
 }
 
-// readStream returns only the error of AcceptStream, because a writer may abort.
-func readStream(a *actor, ctx context.Context) error {
-	in, err := a.node.AcceptStream(ctx)
-	if err != nil {
-		return err
-	}
+func readStream(ctx context.Context, a *actor, in *fabric.InStream) {
 	defer in.Close()
 	defer context.AfterFunc(ctx, func() { in.Close() })() // Read takes no context
 
 	data, err := io.ReadAll(in)
 	if err != nil {
-		return nil
+		return // a writer may abort
 	}
 	if int64(len(data)) != in.Size {
 		failf("incomplete byte stream: %s has read %d of %d bytes without an error", a.label, len(data), in.Size)
 	}
 	a.received.Store(string(data), true)
-	return nil
 }
 
 func watchMembers(a *actor) {
