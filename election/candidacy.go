@@ -151,7 +151,8 @@ func (c *candidacy) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			if h.PID != "" && h.PID != c.router.pid {
-				c.router.send(h.PID, controlMsg{Op: opWithdraw, Name: c.name})
+				st, _ = c.router.host.Session.State() // a call may have registered a newer incarnation
+				c.router.send(h.PID, controlMsg{Op: opWithdraw, Name: c.name, Inc: max(inc, incarnation(st))})
 			}
 			return
 		case <-changed:

@@ -1,11 +1,14 @@
 package election
 
 import (
+	"bytes"
+	"context"
 	"encoding/json"
 	"math"
 	"strconv"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -182,4 +185,34 @@ func TestLateMessageOfAPredecessorKeepsTheCandidate(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The call to register again may be lost, so the leader must not need it for a predecessor.
+func TestWithdrawalAppliesOnlyToItsIncarnation(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		term, first := joinAndLead(t, s), joinElection(t, s, "b")
+		var withdrawal []byte
+		nc := s.Connect()
+		natstest.Subscribe(t, nc, ">", func(m *nats.Msg) {
+			if bytes.Contains(m.Data, []byte(opWithdraw)) && withdrawal == nil {
+				withdrawal = m.Data
+			}
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		first.Campaign(ctx)
+		time.Sleep(time.Second)
+		natstest.Check(t, first.node.Leave(t.Context()))
+		go joinElection(t, s, "b").Campaign(t.Context())
+		time.Sleep(time.Second)
+		synctest.Wait()
+
+		if withdrawal == nil {
+			t.Fatal("the first process has sent no withdrawal")
+		}
+		term.queue.router.receive("b", withdrawal)
+		if !term.queue.has("b") {
+			t.Error("b is not in the leader's queue")
+		}
+	})
 }
