@@ -38,8 +38,13 @@ func (a *actor) beforeWrite(keyPrefix string, action, provoke func()) {
 	a.logf("the trap for %s has tripped (by a write: %t)", keyPrefix, timer.Stop())
 }
 
-// moveTimeout is how long an operator waits for a move. It often ends during the move.
-func (a *actor) moveTimeout() time.Duration { return a.between(10*time.Millisecond, a.run.lease/2) }
+// moveTimeout is how long an actor waits for a move. An impatient one often stops during the move.
+func (a *actor) moveTimeout() time.Duration {
+	if a.patient {
+		return a.run.lease / 2
+	}
+	return a.between(10*time.Millisecond, a.run.lease/2)
+}
 
 // moveWork asks, from another node, that the shares and terms of the actor's process go away or come
 // back.
