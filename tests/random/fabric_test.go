@@ -166,7 +166,11 @@ func receive(a *actor) {
 	if m.IsRequest() {
 		a.call("Message.Reply", func(ctx context.Context) error { return m.Reply(ctx, m.Data) })
 	}
-	a.call("Message.Done", func(ctx context.Context) error { return m.Done(ctx, pick(a.dice, nil, errCallback)) })
+	done := func(ctx context.Context) error { return m.Done(ctx, pick(a.dice, nil, errCallback)) }
+	if a.call("Message.Done", done) != nil {
+		// A call whose context had ended did nothing, and the mailbox may wait for this message.
+		a.callWithin(promptly, "Message.Done", done)
+	}
 }
 
 func useTopic(a *actor) {
