@@ -124,8 +124,8 @@ func TestEachEndsWithItsSchedule(t *testing.T) {
 	})
 }
 
-// A requestingSchedule calls ask before Next returns for the second time, and then gives a request to the
-// leader time to arrive.
+// A requestingSchedule calls ask before Next returns for the third time, which is the first after
+// the new job has been stored. It then gives a request to the leader time to arrive.
 type requestingSchedule struct {
 	every
 	ask   func()
@@ -136,7 +136,8 @@ type requestingSchedule struct {
 func (requestingSchedule) String() string { return "asked" }
 
 func (a requestingSchedule) Next(t time.Time) time.Time {
-	if *a.calls++; *a.calls == 2 {
+	*a.calls++
+	if *a.calls == 3 {
 		a.ask()
 		time.Sleep(time.Second)
 	}
