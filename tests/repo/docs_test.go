@@ -103,6 +103,9 @@ func TestCommandsExist(t *testing.T) {
 			verb := words[i+1]
 			if _, ok := help[verb]; !ok {
 				help[verb] = checkout.Run(t, bin, "help", verb)
+				if strings.Contains(help[verb], "described by: fabric-node help server") {
+					help[verb] += checkout.Run(t, bin, "help", "server")
+				}
 			}
 			if i+2 < len(words) && verb != "bench" && strings.Contains(help[verb], "\n  "+words[i+2]+" ") { // a subcommand; bench lists its arguments that way
 				sub := verb + " " + words[i+2]
