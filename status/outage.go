@@ -79,6 +79,19 @@ func (r *reader) readOpenRecord(ctx context.Context) (kv.Entry, error) {
 	return e, err
 }
 
+// isNewOutage reports whether err is an OutageError that says more than the earlier error.
+func isNewOutage(err, earlier error) bool {
+	switch code := outageCode(err); {
+	case code == "":
+		return false
+	case code != outageCode(earlier):
+		return true
+	}
+	// A silence has several possible causes, so the one that the servers name replaces it. The
+	// reverse would make the two alternate if only some requests get a reply.
+	return errors.Is(earlier, errJetStreamSilent) && !errors.Is(err, errJetStreamSilent)
+}
+
 // outageCode returns the code of an OutageError in err, or "".
 func outageCode(err error) Code {
 	if outage, ok := errors.AsType[*OutageError](err); ok {

@@ -3,9 +3,13 @@ package status_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
@@ -45,6 +49,38 @@ func TestSilentConnectionIsNoOutage(t *testing.T) {
 		_, err := status.Read(natstest.Within(t, 3*time.Second), status.Config{Node: observer})
 		if _, isOutage := errors.AsType[*status.OutageError](err); isOutage || err == nil {
 			t.Errorf("Read = %v, want another error than an OutageError", err)
+		}
+	})
+}
+
+// After most servers of a cluster have stopped, requests first time out, and then the remaining
+// server reports that it has no quorum. Both outages have the same code.
+func TestWatchNamesTheCauseOfASilence(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		s.Tune(func(o *server.Options) { o.Cluster.Name = "nats" })
+		s.Restart()
+		observer := join(t, s.Link(), "web")
+
+		var noQuorum atomic.Bool
+		defer s.Intercept("$JS.API.STREAM.MSG.GET.>", func([]byte) []byte {
+			if !noQuorum.Load() {
+				return nil
+			}
+			return []byte(`{"error":{"code":503,"err_code":10008,"description":"JetStream system temporarily unavailable"}}`)
+		})()
+
+		// Each outage changes the reply, so the silence returns after the cause has been named.
+		var got []string
+		for _, err := range status.Watch(natstest.Within(t, time.Minute), status.Config{Node: observer}) {
+			if outage, ok := errors.AsType[*status.OutageError](err); ok {
+				cause, _, _ := strings.Cut(outage.Problem.Text, ",")
+				got = append(got, cause)
+				noQuorum.Store(!noQuorum.Load())
+			}
+		}
+
+		if want := []string{"JetStream does not reply", "NATS has no quorum"}; !slices.Equal(got, want) {
+			t.Errorf("Watch yielded the outages %q, want %q", got, want)
 		}
 	})
 }

@@ -93,7 +93,7 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 		f, err := w.readSnapshot(ctx)
 		switch {
 		case ctx.Err() != nil:
-		case err != nil && (away == nil || outageCode(err) != "" && outageCode(err) != outageCode(away)):
+		case err != nil && (away == nil || isNewOutage(err, away)):
 			away, last = err, nil
 			if !yield(nil, err) {
 				return nil
