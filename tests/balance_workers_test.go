@@ -50,12 +50,18 @@ func runWorker(path string) error {
 	}
 }
 
+// A workerID identifies one worker process. Its process ID alone would not, because the system
+// reuses those in a long run.
+type workerID struct {
+	index int
+	epoch uint64
+	pid   string
+	osPID int
+}
+
 // A workerRun is the period in which one worker process held one index.
 type workerRun struct {
-	index       int
-	epoch       uint64
-	pid         string
-	osPID       int
+	workerID
 	first, last time.Duration
 }
 
@@ -64,7 +70,7 @@ type heartbeatLog struct {
 	t    *testing.T
 	path string
 	read int64
-	runs map[[2]int]*workerRun // by index and process
+	runs map[workerID]*workerRun
 	// late holds the heartbeats that paused workers wrote after they had resumed and before they were
 	// stopped. Only the epoch protects against such writes.
 	late []workerRun
@@ -90,14 +96,14 @@ func (l *heartbeatLog) update() {
 			l.t.Fatalf("%q: %v", lines.Text(), err)
 		}
 		s.first = s.last
-		switch old := l.runs[[2]int{s.index, s.osPID}]; {
+		switch old := l.runs[s.workerID]; {
 		case old != nil && s.last-old.last > maxHeartbeatGap:
 			s.first = old.last
 			l.late = append(l.late, s)
 		case old != nil:
 			old.last = s.last
 		default:
-			l.runs[[2]int{s.index, s.osPID}] = &s
+			l.runs[s.workerID] = &s
 		}
 	}
 }
@@ -145,7 +151,7 @@ func (l *heartbeatLog) unfenced() (all []workerRun) {
 	for _, s := range l.late {
 		fenced, another := false, false
 		for _, o := range l.runs {
-			if o.index == s.index && o.osPID != s.osPID && o.first < s.last {
+			if o.index == s.index && o.workerID != s.workerID && o.first < s.last {
 				another = another || o.last > s.first
 				fenced = fenced || o.epoch > s.epoch
 			}
@@ -170,7 +176,7 @@ type workerGroup struct {
 // newWorkerGroup starts so many members, and waits until they share the indices.
 func newWorkerGroup(t *testing.T, url, barrier string, size int, build func(i int) string) *workerGroup {
 	t.Helper()
-	log := &heartbeatLog{t: t, path: filepath.Join(t.TempDir(), "log"), runs: map[[2]int]*workerRun{}}
+	log := &heartbeatLog{t: t, path: filepath.Join(t.TempDir(), "log"), runs: map[workerID]*workerRun{}}
 	c := &workerGroup{t: t, url: url, barrier: barrier, log: log, members: make([]*process, size), build: build}
 	for i := range c.members {
 		c.start(i)
@@ -251,13 +257,17 @@ func TestWorkerProcesses(t *testing.T) {
 	t.Parallel()
 	for _, barrier := range []string{"index", "off"} {
 		t.Run("barrier "+barrier, func(t *testing.T) {
-			t.Parallel()
 			size, rounds, restarts := 6, 2, 2
 			if natstest.Night() {
 				size, rounds, restarts = 50, 6, 50
 			} else if natstest.Quick() {
 				size, rounds, restarts = 4, 1, 1
 			}
+			// Two groups of the nightly size would overload a small machine, so that leases expire.
+			if !natstest.Night() {
+				t.Parallel()
+			}
+
 			s := natstest.Start(t)
 			c := newWorkerGroup(t, s.URL(), barrier, size, func(int) string { return fabricNode(t) })
 			seed := rand.Uint64()
@@ -309,12 +319,15 @@ func TestWorkerLogFindsOverlaps(t *testing.T) {
 		"stopped, with a former epoch": {[][]string{
 			beats(0, 1, "a", 1, 0, 100*ms), beats(0, 2, "b", 2, 2000*ms, 5000*ms), beats(0, 1, "a", 1, 4000*ms, 4000*ms),
 		}, 0, 0, 1, 0},
+		"a process ID that is used again": {[][]string{
+			beats(0, 1, "a", 1, 0, 100*ms), beats(0, 2, "b", 2, 2000*ms, 3000*ms), beats(0, 3, "a", 1, 4000*ms, 4100*ms),
+		}, 0, 0, 0, 0},
 		"stopped, with the newest epoch": {[][]string{
 			beats(0, 2, "a", 1, 0, 100*ms), beats(0, 2, "b", 2, 2000*ms, 5000*ms), beats(0, 2, "a", 1, 4000*ms, 4000*ms),
 		}, 0, 0, 1, 1},
 	} {
 		path := tempFile(t, "log", []byte(strings.Join(slices.Concat(tt.lines...), "")))
-		l := &heartbeatLog{t: t, path: path, runs: map[[2]int]*workerRun{}}
+		l := &heartbeatLog{t: t, path: path, runs: map[workerID]*workerRun{}}
 		overlaps, longest, which := l.overlaps()
 		if overlaps != tt.overlaps || longest != tt.longest || len(l.late) != tt.late || len(l.unfenced()) != tt.unfence {
 			t.Errorf("%s: %d overlaps, the longest of %v (%v), %d late, %d not fenced; want %d, %v, %d, %d",
