@@ -153,6 +153,7 @@ func TestRequestOfLastMemberFailsAtOnce(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		l := joinCarts(t, s, "leaver")
 		l.askedToFinish(t, s, func(ctx context.Context, kind string) {
+			<-l.carts.Context().Done() // until then, the member still serves the key
 			if _, err := l.carts.Request(fabric.Held(ctx), keyOfLeaver, nil); !errors.Is(err, fabric.ErrClosed) {
 				t.Errorf("request of %s = %v, want fabric.ErrClosed", kind, err)
 			}
