@@ -68,8 +68,6 @@ func (e *Election) runRequestPermitted(ctx context.Context, payload []byte) bool
 	if session.Bucket().Level() < storedRequestLevel {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
 	stored, err := electionrecord.HasRunRequest(ctx, session, e.cfg.Name, payload)
 	if !stored {
 		e.cfg.Logger.Debug("ignored a run request that is not in the bucket", "election", e.cfg.Name, "err", err)
