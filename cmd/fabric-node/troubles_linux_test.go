@@ -59,9 +59,13 @@ var troubles = slices.Concat([]trouble{{
 	},
 	problems: `^web-1 failed on \S+ \w+ ago and has not rejoined$`, doctor: 1, alerts: "member_failed", history: `web-3 leads billing, term 2, after web-1`, leader: "web-3", advised: true,
 }, {
-	name:     "leader that leaves",
-	begin:    func(n *troubleFabric) func() { n.signal("web-1", syscall.SIGTERM); return nil },
-	problems: `^$`, finding: "no problem", history: `billing has no leader: web-1 (resigned|left)`,
+	name: "leader that leaves",
+	begin: func(n *troubleFabric) func() {
+		n.signal("web-1", syscall.SIGTERM)
+		return func() { n.startLeader("web-3", map[string]string{}) }
+	},
+	problems: `^billing is a service, and has had no leader since the last one stopped$`, doctor: 2, alerts: "no_leader",
+	history: `(?s)billing has no leader: web-1 (resigned|left).*web-3 leads billing`,
 }, {
 	name: "stopped leader",
 	begin: func(n *troubleFabric) func() {
@@ -142,9 +146,10 @@ var troubles = slices.Concat([]trouble{{
 			n.signal(name, syscall.SIGTERM)
 			n.procs[name].code()
 		}
-		return func() { n.member("web-4", n.url("u")) }
+		return func() { n.startLeader("web-4", map[string]string{}) }
 	},
-	problems: `^the list of members is not being updated`, doctor: 2, alerts: "no_coordinator", history: "web-4 joined",
+	problems: `^the list of members is not being updated.*billing is a service`, doctor: 2, finding: `critical +fabric +the list of members is not being updated`,
+	alerts: "no_coordinator no_leader", history: "web-4 joined",
 }, {
 	name: "no permission",
 	begin: func(n *troubleFabric) func() {
