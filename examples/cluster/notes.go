@@ -15,7 +15,11 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-const maxNoteBytes = 64 << 10
+const (
+	maxNoteBytes = 64 << 10
+	// listTimeout limits the listing of the notes. Servers that are electing a leader may never reply.
+	listTimeout = 15 * time.Second
+)
 
 // notes are the service's data. They are in a bucket of the embedded server.
 type notes struct{ bucket jetstream.KeyValue }
@@ -66,10 +70,13 @@ func writeError(w http.ResponseWriter, err error) {
 // deleteExpired is the periodic job. If it fails, Each records the error for "fabric-node status",
 // and the next run finds the remaining notes.
 func (n notes) deleteExpired(ctx context.Context, _ *election.Term, _ time.Time) error {
-	limited, cancel := context.WithTimeout(ctx, cleanupInterval)
+	limited, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	names, err := n.bucket.Keys(limited)
-	if errors.Is(err, jetstream.ErrNoKeysFound) {
+	switch {
+	case limited.Err() != nil: // Keys does not report that its list is incomplete
+		err = fmt.Errorf("list the notes: %w", context.Cause(limited))
+	case errors.Is(err, jetstream.ErrNoKeysFound):
 		return nil
 	}
 
