@@ -144,9 +144,12 @@ func (c *healthyCell) crashRepeatedly() {
 	for range 4 {
 		r := c.startReplica("unstable")
 		c.awaitBalance()
-		time.Sleep(3 * stepInterval) // the monitor learns which customers it has
+		// The monitor learns which customers the replica has from their first steps after the move.
+		time.Sleep(3 * stepInterval)
+		c.monitor.awaitStepsAfter(time.Now())
 		c.crashReplica(r)
 		c.awaitBalance()
+		c.monitor.awaitStepsAfter(time.Now()) // so that the delay of the next move is not added to this one
 	}
 }
 
