@@ -17,7 +17,8 @@ import (
 
 const (
 	maxNoteBytes = 64 << 10
-	// listTimeout limits the listing of the notes. Servers that are electing a leader may never reply.
+	// listTimeout limits the listing of the notes, because servers that are electing a leader may
+	// never reply.
 	listTimeout = 15 * time.Second
 )
 

@@ -40,8 +40,8 @@ func StoreRunRequest(ctx context.Context, s *lease.Session, election string, req
 	return s.PutUnfenced(ctx, key, last.Rev, request, runRequestTTL)
 }
 
-// HasRunRequest reports whether request is the one that [StoreRunRequest] has stored recently. ctx needs no deadline,
-// because the bucket limits each read, and adapts that limit to a slow server.
+// HasRunRequest reports whether request is the one that [StoreRunRequest] has stored recently.
+// ctx needs no deadline: the bucket limits each read, and adapts that limit to a slow server.
 func HasRunRequest(ctx context.Context, s *lease.Session, election string, request []byte) (bool, error) {
 	stored, err := s.Entry(ctx, bucketkey.ElectionValue(election, RunRequestValue))
 	return err == nil && bytes.Equal(stored, request), err
