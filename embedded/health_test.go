@@ -1,8 +1,12 @@
 package embedded_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -90,4 +94,43 @@ func TestRemovedNameIsUnhealthy(t *testing.T) {
 	if replacement.Ready() == nil {
 		t.Error("a server with a removed name has become ready")
 	}
+}
+
+// A server with an empty store learns of its streams from the cluster. The moment in which it has
+// received that list, but has not created them, is very short. So the test hardly pauses between
+// its calls of Health, and replaces several stores.
+func TestEmptyStoreIsHealthyOnlyWithItsData(t *testing.T) {
+	natstest.Slow(t)
+	t.Parallel()
+	const value = "a value that every replica must have"
+	cfgs := memberConfigs(t)
+	srvs := startAll(t, cfgs)
+	put(t, createReplicatedBucket(t, dial(t, urls(srvs))), value)
+
+	for round := range 2 * len(srvs) {
+		n := round % len(srvs)
+		shutdown(t, srvs[n])
+		cfgs[n].StoreDir = t.TempDir()
+		srvs[n] = start(t, cfgs[n])
+
+		deadline := time.Now().Add(formationTimeout)
+		for err := srvs[n].Health(); err != nil; err = srvs[n].Health() {
+			if time.Now().After(deadline) {
+				t.Fatalf("Health of %s: %v", cfgs[n].Name, err)
+			}
+			time.Sleep(50 * time.Microsecond)
+		}
+		if !storeContains(t, cfgs[n].StoreDir, value) {
+			t.Fatalf("replacement %d: %s is healthy without its data", round+1, cfgs[n].Name)
+		}
+	}
+}
+
+// storeContains reports whether one of the streams in a store contains text.
+func storeContains(t *testing.T, dir, text string) bool {
+	t.Helper()
+	blocks := natstest.Must(filepath.Glob(filepath.Join(dir, "jetstream/*/streams/*/msgs/*.blk")))(t)
+	return slices.ContainsFunc(blocks, func(path string) bool {
+		return bytes.Contains(natstest.Must(os.ReadFile(path))(t), []byte(text))
+	})
 }
