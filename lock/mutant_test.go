@@ -50,6 +50,6 @@ func TestMutants(t *testing.T) {
 		mutant("a distant node is not waited for", "lock/contention.go", "w.requestDelay(pid, w.key, 3*took)", "w.requestDelay(pid, w.key, 0)", "TestDistantNode"),
 		mutant("a release wakes everybody", worker, "range next.Holders() {", "range next.Entries {", "TestReleaseWakesOne"),
 		mutant("only the waiter's own limit counts", record, "limit = min(limit, e.Limit)\n\t\tif", "limit = e.Limit\n\t\tif", "TestLowestLimit"),
-		mutant("no congestion control", "internal/kv/throttle_limit.go", "took - l.baseline() - maxQueueDelay", "-took", "TestLockTraffic"),
+		mutant("no congestion control", "internal/kv/throttle_limit.go", "took - baseline - maxQueueDelay", "-took", "TestLockTraffic"),
 	})
 }
