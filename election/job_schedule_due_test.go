@@ -100,3 +100,21 @@ func TestJobAfterALostBucket(t *testing.T) {
 		})
 	}
 }
+
+// A host that resumes a run has only seen a record that already names the following time.
+func TestResumedRunThatIsLostWithTheBucketIsReported(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		h := newJobHosts(t, s, election.Config{}, workFor(50, nil))
+		defer h.stopAll()
+		h.follow("a")
+		h.at(62)
+		h.stopAll()
+		h.follow("b")
+		h.at(65)
+		deleteBucket(t, s)
+		h.at(115)
+
+		h.expectResults("missed")
+		h.expectStarts("60 62")
+	})
+}
