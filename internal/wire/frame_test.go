@@ -42,6 +42,47 @@ func TestFrame(t *testing.T) {
 	}
 }
 
+// TestFrameHeaders: the reader accepts every header that the writer does, and both count the same
+// size. Otherwise the window of a link would shrink with each message.
+func TestFrameHeaders(t *testing.T) {
+	for _, tc := range []struct{ sent, want nats.Header }{
+		{nats.Header{}, nil},
+		{nats.Header{"A": nil}, nil},
+		{nats.Header{"A": {}, "B": nil}, nil},
+		{nats.Header{"A": nil, "B": {"b"}}, nats.Header{"B": {"b"}}},
+		{nats.Header{"A": {"", ""}}, nats.Header{"A": {"", ""}}},
+		{nats.Header{"A": {"a\r\nb\nc\rd"}}, nats.Header{"A": {"a b c d"}}},
+	} {
+		sent := Item{Kind: KindSend, ID: 1, Header: tc.sent}
+		frame := AppendItem(nil, &sent)
+		r := NewFrameReader(frame)
+		var got Item
+		if !r.Next(&got) {
+			t.Errorf("the reader refuses the header %q", tc.sent)
+			continue
+		}
+		if !reflect.DeepEqual(got.Header, tc.want) {
+			t.Errorf("the header %q is read as %q, want %q", tc.sent, got.Header, tc.want)
+		}
+		if got.Size() != sent.Size() {
+			t.Errorf("the header %q is read with the size %d, want %d", tc.sent, got.Size(), sent.Size())
+		}
+		if tc.want == nil && frame[1]&flagHeader != 0 {
+			t.Errorf("the header %q is written without values, which earlier releases refuse", tc.sent)
+		}
+	}
+}
+
+// TestFrameWithoutHeaderValues reads what 0.9.0 writes for a header whose only key has no values.
+func TestFrameWithoutHeaderValues(t *testing.T) {
+	r := NewFrameReader([]byte{'s', flagHeader, 0, 7, 0, 1, 'x'})
+	var got Item
+	want := Item{Kind: KindSend, ID: 7, Data: []byte("x")}
+	if !r.Next(&got) || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v (malformed: %v), want %+v", got, r.Bad, want)
+	}
+}
+
 // FuzzFrame: what is read of a frame is written as it was, no more is allocated than a
 // frame of its size may need, and nothing panics.
 func FuzzFrame(f *testing.F) {
