@@ -31,7 +31,7 @@ const (
 
 // Cluster is several NATS servers that form one JetStream cluster, over TCP on
 // loopback and in real time, for one test. Members are numbered from 0. All are
-// stopped at the end of the test.
+// stopped at the end of the test. With [Setup].Regions, they form a supercluster.
 type Cluster struct {
 	t     testing.TB
 	setup Setup
@@ -52,6 +52,10 @@ type node struct {
 	host        host
 	up          bool
 	index       int
+
+	region       int    // the NATS cluster of a supercluster; otherwise 0
+	gateway      int    // the port for other regions; 0 if there are none
+	gatewayProxy *Proxy // through which they reach that port
 }
 
 // A host runs the server of one node, in this process or in its own.
@@ -68,8 +72,10 @@ type host interface {
 // [Cluster.Kill] can only shut such a server down cleanly. To crash servers, use [StartProcesses].
 func StartCluster(t testing.TB, n int) *Cluster {
 	t.Helper()
-	return newCluster(t, n, Setup{}, func(nd *node) host { return &inProcessHost{conf: nd.conf, log: &serverLog{}} })
+	return newCluster(t, n, Setup{}, newInProcessHost)
 }
+
+func newInProcessHost(nd *node) host { return &inProcessHost{conf: nd.conf, log: &serverLog{}} }
 
 // StartProcesses is like [StartCluster] with an operating system process per server,
 // built from the nats-server this module requires.
@@ -103,19 +109,22 @@ func (c *Cluster) form(n int, newHost func(*node) host) error {
 		return err
 	}
 	dir := c.t.TempDir()
-	var routes []string
-	for _, p := range ports[n : 2*n] {
-		routes = append(routes, fmt.Sprintf("nats://127.0.0.1:%d", p))
-	}
 	c.nodes = nil
+	c.route = map[[2]int]*Proxy{}
 	for i := range n {
 		nd := &node{index: i, name: fmt.Sprintf("n%d", i), dir: filepath.Join(dir, fmt.Sprintf("n%d", i)), port: ports[i], route: ports[n+i], monitor: ports[2*n+i]}
 		nd.conf = filepath.Join(nd.dir, "nats.conf")
-		if err := nd.writeConfig(c.routesOf(i, routes), c.setup); err != nil {
+		c.nodes = append(c.nodes, nd)
+	}
+	if err := c.assignRegions(); err != nil {
+		return err
+	}
+
+	for _, nd := range c.nodes {
+		if err := nd.writeConfig(c.clusterConfig(nd)+c.gatewayConfig(nd), c.setup); err != nil {
 			return err
 		}
 		nd.host = newHost(nd)
-		c.nodes = append(c.nodes, nd)
 	}
 	for _, nd := range c.nodes {
 		if err := c.startNode(nd); err != nil {
@@ -125,9 +134,8 @@ func (c *Cluster) form(n int, newHost func(*node) host) error {
 	return nil
 }
 
-// writeConfig writes the configuration. The routes include the node's own, so that all
-// nodes agree on how many there are.
-func (nd *node) writeConfig(routes []string, setup Setup) error {
+// writeConfig writes the configuration. links has the blocks for routes and gateways.
+func (nd *node) writeConfig(links string, setup Setup) error {
 	if err := os.MkdirAll(nd.dir, 0o700); err != nil {
 		return err
 	}
@@ -144,17 +152,18 @@ http: "127.0.0.1:%d"
 jetstream { store_dir: %q, max_memory_store: 256MB, max_file_store: %s, sync_interval: %s }
 %s
 %s
-`, nd.name, nd.addr(), nd.monitor, filepath.ToSlash(nd.dir), cmp.Or(setup.MaxStore, "1GB"), sync, nd.clusterConfig(routes, setup), setup.Config)
+`, nd.name, nd.addr(), nd.monitor, filepath.ToSlash(nd.dir), cmp.Or(setup.MaxStore, "1GB"), sync, links, setup.Config)
 	return os.WriteFile(nd.conf, []byte(conf), 0o600)
 }
 
 // clusterConfig returns the cluster block of the configuration. A single server gets none, because it would
 // wait for peers.
-func (nd *node) clusterConfig(routes []string, setup Setup) string {
-	if len(routes) == 1 {
+func (c *Cluster) clusterConfig(nd *node) string {
+	if len(c.nodes) == 1 {
 		return ""
 	}
-	return fmt.Sprintf(`cluster { name: natstest, listen: "127.0.0.1:%d", routes: [ %s ] %s}`, nd.route, strings.Join(routes, ", "), noAdvertise(setup))
+	return fmt.Sprintf(`cluster { name: %s, listen: "127.0.0.1:%d", routes: [ %s ] %s}`,
+		c.RegionName(nd.region), nd.route, strings.Join(c.routesOf(nd), ", "), noAdvertise(c.setup))
 }
 
 func (nd *node) addr() string { return fmt.Sprintf("127.0.0.1:%d", nd.port) }
@@ -377,28 +386,55 @@ func (c *Cluster) api(ctx context.Context, subject string, out any) error {
 
 // healthy returns an error if the member is not healthy. It is not while one of its replicas catches up.
 func (nd *node) healthy(ctx context.Context) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://127.0.0.1:%d/healthz", nd.monitor), nil)
+	_, err := nd.readMonitor(ctx, "healthz")
+	return err
+}
+
+// readMonitor returns a page of the member's HTTP monitoring.
+func (nd *node) readMonitor(ctx context.Context, page string) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://127.0.0.1:%d/%s", nd.monitor, page), nil)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	req.Close = true // do not reuse the connection, because the server may restart
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer resp.Body.Close()
-	if text, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s: %s", nd.name, text)
+	text, err := io.ReadAll(resp.Body)
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s: %s", nd.name, text)
+	}
+	return text, err
+}
+
+// probe checks the gateways, and then each region in which a member runs.
+func (c *Cluster) probe(ctx context.Context) error {
+	running := c.running()
+	if len(running) == 0 {
+		return errors.New("no member runs")
+	}
+	regions := map[int][]*node{}
+	for _, nd := range running {
+		regions[nd.region] = append(regions[nd.region], nd)
+	}
+
+	for _, nd := range running {
+		if err := nd.checkGateways(ctx, len(regions)-1); err != nil {
+			return err
+		}
+	}
+	for region, nodes := range regions {
+		if err := c.probeRegion(ctx, region, nodes); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-// probe creates a stream on all running members, and deletes it.
-func (c *Cluster) probe(ctx context.Context) error {
-	nodes := c.running()
-	if len(nodes) == 0 {
-		return errors.New("no member runs")
-	}
+// probeRegion creates a stream on the running members of a region, and deletes it.
+func (c *Cluster) probeRegion(ctx context.Context, region int, nodes []*node) error {
 	var js jetstream.JetStream
 	for _, nd := range nodes {
 		if err := nd.healthy(ctx); err != nil {
@@ -416,10 +452,16 @@ func (c *Cluster) probe(ctx context.Context) error {
 			return err
 		}
 	}
-	const name = "natstest_probe"
-	st, err := js.CreateStream(ctx, jetstream.StreamConfig{
-		Name: name, Subjects: []string{"natstest.probe"}, Replicas: min(len(nodes), 5), Storage: jetstream.MemoryStorage,
-	})
+	cfg := jetstream.StreamConfig{
+		Name: "natstest_probe", Subjects: []string{"natstest.probe"}, Replicas: min(len(nodes), 5), Storage: jetstream.MemoryStorage,
+	}
+	if len(c.setup.Regions) > 0 {
+		name := c.RegionName(region)
+		cfg.Name += "_" + name
+		cfg.Subjects = []string{"natstest.probe." + name}
+		cfg.Placement = &jetstream.Placement{Cluster: name}
+	}
+	st, err := js.CreateStream(ctx, cfg)
 	if err != nil {
 		return err
 	}
@@ -427,7 +469,7 @@ func (c *Cluster) probe(ctx context.Context) error {
 	// Delete the stream even if ctx has ended, because the next probe creates it again.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), apiTimeout)
 	defer cancel()
-	return errors.Join(err, js.DeleteStream(ctx, name))
+	return errors.Join(err, js.DeleteStream(ctx, cfg.Name))
 }
 
 // awaitReplicas waits until all replicas of a stream are current.

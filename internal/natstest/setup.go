@@ -2,10 +2,9 @@ package natstest
 
 import (
 	"context"
+	"fmt"
 	"os/exec"
 	"path/filepath"
-	"slices"
-	"strings"
 	"testing"
 	"time"
 )
@@ -18,6 +17,11 @@ type Setup struct {
 	Versions []string
 	// Proxied routes the traffic between members through proxies. See [Cluster.Route].
 	Proxied bool
+	// Regions makes a supercluster: it has the number of members of each NATS cluster. Members are
+	// numbered region by region. Gateways join the regions, through proxies: see [Cluster.Gateways].
+	Regions []int
+	// GatewayDelay is how long bytes take from one region to another.
+	GatewayDelay time.Duration
 	// Seed is the seed of the proxies.
 	Seed uint64
 	// SyncAlways makes the members sync every write, as embedded servers do.
@@ -65,24 +69,19 @@ func serverCommand(t testing.TB, version string) func(conf string) *exec.Cmd {
 	return func(conf string) *exec.Cmd { return exec.Command(bin, "-c", conf) }
 }
 
-// routesOf returns the routes of member i: the direct ones, or those through proxies.
-func (c *Cluster) routesOf(i int, routes []string) []string {
-	if !c.setup.Proxied {
-		return routes
-	}
-	if c.route == nil || i == 0 {
-		c.route = map[[2]int]*Proxy{}
-	}
-	own := slices.Clone(routes)
-	for j := range routes {
-		if i == j {
-			continue
+// routesOf returns the routes of a member: the direct ones, or those through proxies. They include
+// the member's own, so that all members agree on how many there are.
+func (c *Cluster) routesOf(nd *node) (routes []string) {
+	for _, j := range c.MembersOf(nd.region) {
+		addr := fmt.Sprintf("127.0.0.1:%d", c.nodes[j].route)
+		if c.setup.Proxied && j != nd.index {
+			p := NewProxy(c.t, addr, c.setup.Seed+uint64(10*nd.index+j))
+			c.route[[2]int{nd.index, j}] = p
+			addr = p.Addr()
 		}
-		p := NewProxy(c.t, strings.TrimPrefix(routes[j], "nats://"), c.setup.Seed+uint64(10*i+j))
-		c.route[[2]int{i, j}] = p
-		own[j] = "nats://" + p.Addr()
+		routes = append(routes, "nats://"+addr)
 	}
-	return own
+	return routes
 }
 
 // Route returns the proxy for the connections that the member numbered from makes to the member
