@@ -13,7 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest/checkout"
 )
 
-// migrationProgram wraps the Go lines of docs/reference/large-values.md, which use nothing of this module.
+// migrationProgram wraps the Go lines of docs/migrating-away.md, which use nothing of this module.
 const migrationProgram = `package main
 
 import (
@@ -40,15 +40,15 @@ func main() {
 }
 `
 
-// TestMigratingAwayExampleReadsTheStore runs the Go lines of docs/reference/large-values.md, for a short value and for one that is stored in
-// pages.
+// TestMigratingAwayExampleReadsTheStore runs the Go lines of docs/migrating-away.md, for a short
+// value and for one that is stored in pages.
 func TestMigratingAwayExampleReadsTheStore(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	all := checkout.Blocks(read(t, "docs/reference/large-values.md"))
+	all := checkout.Blocks(read(t, "docs/migrating-away.md"))
 	i := slices.IndexFunc(all, func(b checkout.Block) bool { return b.Lang == "go" })
 	if i < 0 {
-		t.Fatal("docs/reference/large-values.md has no Go lines")
+		t.Fatal("docs/migrating-away.md has no Go lines")
 	}
 	dir := t.TempDir()
 	checkout.WriteModule(t, dir)
