@@ -118,3 +118,21 @@ func TestResumedRunThatIsLostWithTheBucketIsReported(t *testing.T) {
 		h.expectStarts("60 62")
 	})
 }
+
+// A host that finds the job running waits for the claim, and has not seen the time of that run.
+func TestLostRunIsReportedByAHostThatWaitedForIt(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		h := newJobHosts(t, s, election.Config{}, workFor(50, nil))
+		defer h.stopAll()
+		h.follow("a")
+		h.at(62)
+		h.follow("b")
+		h.at(65)
+		h.crashLastRunner()
+		deleteBucket(t, s)
+		h.at(115)
+
+		h.expectResults("missed")
+		h.expectStarts("60")
+	})
+}
