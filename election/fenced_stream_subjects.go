@@ -40,17 +40,16 @@ func (p *StreamPublisher) validate(ctx context.Context, m *nats.Msg) error {
 	if checkSubject(m.Subject, subjects) == nil {
 		return nil
 	}
-	return p.refreshSubjects(ctx, m.Subject)
-}
 
-// refreshSubjects reads the stream's subjects from the server, and checks subject against them.
-func (p *StreamPublisher) refreshSubjects(ctx context.Context, subject string) error {
-	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
-	defer cancel()
-	s, err := p.js.Stream(ctx, p.name)
+	s, err := p.awaitStream(ctx)
 	if err != nil {
 		return err
 	}
+	return p.refreshSubjects(s, m.Subject)
+}
+
+// refreshSubjects notes the subjects of s, which has just been read, and checks subject against them.
+func (p *StreamPublisher) refreshSubjects(s jetstream.Stream, subject string) error {
 	subjects := s.CachedInfo().Config.Subjects
 	p.mu.Lock()
 	p.subjects = subjects
@@ -64,7 +63,10 @@ func (p *StreamPublisher) checkStreamGone(ctx context.Context, n int, subject st
 	if n%streamCheckAttempts != streamCheckAttempts-1 {
 		return nil
 	}
-	err := p.refreshSubjects(ctx, subject)
+	s, err := p.readStream(ctx)
+	if err == nil {
+		err = p.refreshSubjects(s, subject)
+	}
 	if errors.Is(err, ErrConfig) || errors.Is(err, jetstream.ErrStreamNotFound) {
 		return err
 	}

@@ -46,6 +46,12 @@ func HasCode(err error, codes ...jetstream.ErrorCode) bool {
 	return ok && slices.Contains(codes, e.ErrorCode)
 }
 
+// IsUnavailable reports whether err wraps an error response that says that JetStream has no leader
+// or no capacity at the moment, so that the same request may succeed later.
+func IsUnavailable(err error) bool {
+	return HasCode(err, NoPeers, Unavailable, NotLeader, StreamOffline, ConsumerOffline, TooManyRequests)
+}
+
 // Decode decodes a reply into v, unless v is nil. If the reply is an error response, Decode returns
 // a [*jetstream.APIError], and v has the reply's other fields. Any other error means that the reply
 // is malformed.
