@@ -144,8 +144,8 @@ func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 // If f returns while the term holds or is suspended (Config.HoldOnSuspend), or if f has ended the term
 // itself, Lead resigns and returns f's error. If the term was lost or another process requested it, Lead
 // waits for f, logs its error, and campaigns again. An error that f returns before its context is canceled
-// is logged and stored as the term's failure: see [Term.Fail]. This node is no longer a candidate then, so
-// either call Lead again or end the process.
+// is logged and stored as the term's failure: see [Term.Fail]. This node is no longer a candidate once Lead
+// has returned. With Config.Restart, no result of f ends Lead: it campaigns again after a backoff.
 //
 // If f fails during a suspension, Lead first waits up to a lease to learn whether the term was
 // lost, because a later leader may be the cause.
@@ -154,11 +154,15 @@ func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 // lease for the release, even after ctx has ended, unless NATS is unreachable then. If it stops waiting, the
 // node releases the claim in the background.
 func (e *Election) Lead(ctx context.Context, f func(context.Context, *Term) error) error {
-	return e.leadWithPolicy(ctx, lease.Policy{}, func(ctx context.Context, t *Term) error {
+	reported := func(ctx context.Context, t *Term) error {
 		err := f(ctx, t)
 		t.reportResult(ctx, err)
 		return err
-	})
+	}
+	if e.cfg.Restart {
+		return e.leadRepeatedly(ctx, reported)
+	}
+	return e.leadWithPolicy(ctx, lease.Policy{}, reported)
 }
 
 // errReturnedEarly is the failure of a service whose function has returned nil.
@@ -229,7 +233,7 @@ func (e *Election) leadOneTerm(ctx context.Context, t *Term, f func(context.Cont
 	case !asked && (errors.Is(cause, ErrResigned) || errors.Is(cause, ErrHandOver)):
 		return true, err // f itself has ended the term
 	case asked && to == "":
-		e.awaitCooldown(ctx)
+		e.awaitCooldown(ctx, resignCooldown)
 	}
 	return false, nil
 }
@@ -276,9 +280,9 @@ func (t *Term) callGuarded(ctx context.Context, f func(context.Context, *Term) e
 	return err
 }
 
-// awaitCooldown waits for resignCooldown, or until ctx is done or the node leaves.
-func (e *Election) awaitCooldown(ctx context.Context) {
-	timer := time.NewTimer(resignCooldown)
+// awaitCooldown waits for delay, or until ctx is done or the node leaves.
+func (e *Election) awaitCooldown(ctx context.Context, delay time.Duration) {
+	timer := time.NewTimer(delay)
 	defer timer.Stop()
 	select {
 	case <-timer.C:

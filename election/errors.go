@@ -60,7 +60,8 @@ var (
 	ErrNoElection = errors.New("election: no such election")
 	// ErrInUse means that an election cannot be deleted because processes use it. See [InUseError].
 	ErrInUse = errors.New("election: in use")
-	// ErrPeriodOver means that [Election.Once] has waited for its whole period.
+	// ErrPeriodOver means that [Election.Once] has waited for its whole period, for the run of an
+	// earlier period or for NATS.
 	ErrPeriodOver = errors.New("election: the period is over")
 	// ErrStep means that the result or checkpoint of a [Step] cannot be encoded or decoded, or that a step
 	// is misused.
@@ -115,6 +116,13 @@ func (e *PausedError) Error() string {
 }
 
 func (e *PausedError) Unwrap() error { return ErrPaused }
+
+// mayNotLead reports whether err, the result of a campaign, says that a retry is of no use. Once
+// the node has led, a permission error is taken to be temporary.
+func mayNotLead(err error, led bool) bool {
+	is := func(target error) bool { return errors.Is(err, target) }
+	return is(fabric.ErrPassive) || is(fabric.ErrNotCandidate) || is(fabric.ErrClosed) || !led && is(fabric.ErrPermission)
+}
 
 // publicError converts an internal error to the public one, and adds the election's name.
 func (e *Election) publicError(err error) error {
