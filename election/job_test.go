@@ -98,7 +98,7 @@ func TestHostThatCannotStartTheJobLeavesItToAnother(t *testing.T) {
 	})
 }
 
-// A job hangs. Calls for which no time is left end, and say why.
+// A job hangs. The calls of later periods end when no time is left for them, and say why.
 func TestCallsDoNotPileUp(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := jobOf(t, s, "a", election.Config{}), jobOf(t, s, "b", election.Config{})
@@ -110,6 +110,7 @@ func TestCallsDoNotPileUp(t *testing.T) {
 			_, _ = a.Once(ctx, 5*time.Minute, func(ctx context.Context, _ *election.Term) error { close(hangs); <-ctx.Done(); return ctx.Err() })
 		}()
 		<-hangs
+		time.Sleep(5 * time.Minute)
 		began := time.Now()
 		_, err := b.Once(ctx, 5*time.Minute, func(context.Context, *election.Term) error { return nil })
 		if took := time.Since(began).Round(time.Second); !errors.Is(err, election.ErrPeriodOver) || took != 5*time.Minute {
