@@ -3,6 +3,7 @@ package election
 import (
 	"encoding/json"
 	"errors"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -85,6 +86,50 @@ func TestCrontabRunsOnceWithAnyUsualPeriod(t *testing.T) {
 			if due := rec.calledAt(time.Date(2027, 3, 1, 3, 0, 0, 0, time.UTC).Add(at), period); due != (at%period == 0) {
 				t.Fatalf("period %v: the call after %v is due: %t", period, at, due)
 			}
+		}
+	}
+}
+
+// The manual advises half the interval, and timers that make up no call later than that. In this
+// simulation, the whole interval loses runs to jitter, and half of it to calls that are made up.
+func TestAdvisedPeriodLosesNoRun(t *testing.T) {
+	const nights = 365
+	for name, tt := range map[string]struct {
+		period    time.Duration
+		jitter    time.Duration // of every call
+		maxLate   time.Duration // of one call in ten
+		wantWrong bool
+	}{
+		"half, with jitter":               {period: day / 2, jitter: 6 * time.Hour},
+		"half, with late calls":           {period: day / 2, jitter: time.Minute, maxLate: 11 * time.Hour},
+		"half, with calls at any time":    {period: day / 2, jitter: time.Minute, maxLate: 23 * time.Hour, wantWrong: true},
+		"the whole interval, with jitter": {period: day, jitter: time.Hour, wantWrong: true},
+	} {
+		random := rand.New(rand.NewPCG(1, 2))
+		upTo := func(limit time.Duration) time.Duration { return time.Duration(random.Int64N(int64(limit) + 1)) }
+		var rec jobRecord
+		wrong := 0
+		for night := range nights {
+			delays := []time.Duration{upTo(tt.jitter), upTo(tt.jitter)} // of two hosts
+			for host := range delays {
+				if random.IntN(10) == 0 {
+					delays[host] += upTo(tt.maxLate)
+				}
+			}
+			slices.Sort(delays)
+
+			runs := 0
+			for _, delay := range delays {
+				if rec.calledAt(time.Date(2027, 3, 1+night, 3, 0, 0, 0, time.UTC).Add(delay), tt.period) {
+					runs++
+				}
+			}
+			if runs != 1 {
+				wrong++
+			}
+		}
+		if (wrong > 0) != tt.wantWrong {
+			t.Errorf("%s: %d of %d nights had no run or two, want any: %t", name, wrong, nights, tt.wantWrong)
 		}
 	}
 }

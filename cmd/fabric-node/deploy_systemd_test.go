@@ -53,6 +53,18 @@ func TestTemplatesOverrideDefaultsOfSystemd(t *testing.T) {
 	}
 }
 
+// A Job that Kubernetes makes up after the period would take the place of the next run.
+func TestCronJobStartsWithinItsPeriod(t *testing.T) {
+	m := regexp.MustCompile(`(?s)\n  startingDeadlineSeconds: (\d+)\n.*"--once", "(\w+)"`).FindStringSubmatch(readDeployFile(t, cronJobManifest))
+	if m == nil {
+		t.Fatalf("%s has no starting deadline, or no period", cronJobManifest)
+	}
+	deadline, period := must(time.ParseDuration(m[1]+"s")), must(time.ParseDuration(m[2]))
+	if deadline >= period {
+		t.Errorf("the starting deadline is %v, want less than the period of %v", deadline, period)
+	}
+}
+
 // A supervisor leaves the stopping of the user's program to fabric-node, and waits for longer than that takes.
 func TestDeployedStopTimeouts(t *testing.T) {
 	timeout := regexp.MustCompile(`(?:TimeoutStopSec=|terminationGracePeriodSeconds: )(\d+)(min)?`)
