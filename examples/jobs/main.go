@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"log/slog"
 	"os"
 	"os/signal"
 	"strconv"
@@ -25,7 +26,7 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	cfg := fabric.Config{Cluster: "shop", Env: os.Getenv("FABRIC_ENV"), Login: login.Find}
+	cfg := fabric.Config{Cluster: "shop", Env: os.Getenv("FABRIC_ENV"), Login: login.Find, Logger: slog.Default()}
 	cfg.Inbox.OnFull = fabric.DropNewest // nothing reads the inbox, so senders must not wait for it
 	if err := run(ctx, cfg, 100); err != nil && ctx.Err() == nil {
 		log.Fatal(err)
@@ -48,7 +49,7 @@ func run(ctx context.Context, cfg fabric.Config, jobs int) error {
 	defer fail(nil)
 	parts.Go(func() { fail(node.Serve(ctx, "resize", 4, resize)) })
 
-	// Service is not set, because nobody needs to lead once all jobs are done.
+	// Service and Restart are not set, because nobody needs to lead once all jobs are done.
 	e, err := election.New(node, election.Config{Name: "resize"})
 	if err != nil {
 		return err
