@@ -90,16 +90,37 @@ func (l *benchLink) rawReply(b *testing.B, n int, reply string, datas ...[]byte)
 	<-l.done
 }
 
+// rawMsgs publishes n messages like m, and returns when they have arrived.
+func (l *benchLink) rawMsgs(b *testing.B, n int, reply string, m Message) {
+	if m.Header == nil {
+		l.rawReply(b, n, reply, m.Data)
+		return
+	}
+	l.want.Add(int64(n))
+	msg := &nats.Msg{Subject: "raw.c1.test.u.b.a", Reply: reply, Header: m.Header, Data: m.Data}
+	for range n {
+		if err := l.tx.PublishMsg(msg); err != nil {
+			b.Fatal(err)
+		}
+	}
+	<-l.done
+}
+
 // node sends n messages from a node to b, and returns when b has received them.
 func (l *benchLink) node(b *testing.B, from *Node, mode Mode, n int, data []byte) {
+	l.nodeMsgs(b, from, n, Message{Mode: mode, Data: data})
+}
+
+// nodeMsgs is like node, for messages like m.
+func (l *benchLink) nodeMsgs(b *testing.B, from *Node, n int, m Message) {
+	m.To = "b"
 	ctx, cancel := context.WithCancelCause(b.Context())
 	defer cancel(nil)
 	go func() {
-		m := Message{To: "b", Mode: mode, Data: data}
 		for range n {
 			var err error
-			if mode == Fast {
-				err = from.Send(ctx, "b", data)
+			if m.Mode == Fast && m.Header == nil {
+				err = from.Send(ctx, "b", m.Data)
 			} else {
 				err = from.SendMsg(ctx, &m)
 			}
@@ -171,15 +192,19 @@ func median(xs []float64) float64 {
 // of the raw throughput, x-raw-cpu of the raw messages for the same CPU time of
 // sender, server and receiver; the same of raw publishes with a reply subject are
 // x-reply and x-reply-cpu. Medians of rounds, in each of which bursts take turns.
+// In the traced rows, the messages and the raw publishes have the same trace header.
 func BenchmarkSend(b *testing.B) {
-	for _, way := range []string{"bare", "gathered", "reliable"} {
+	for _, way := range []string{"bare", "gathered", "reliable", "traced"} {
 		for _, size := range []int{16, 128, 1024} {
 			b.Run(fmt.Sprintf("%s/%d", way, size), func(b *testing.B) {
-				mode := Fast
-				if way == "reliable" {
-					mode = Reliable
+				m := Message{Mode: Fast, Data: make([]byte, size)}
+				switch way {
+				case "reliable":
+					m.Mode = Reliable
+				case "traced":
+					m.Header = nats.Header{"traceparent": {"00-0123456789abcdef0123456789abcdef-0123456789abcdef-01"}}
 				}
-				compare(b, way == "bare", mode, make([]byte, size))
+				compare(b, way == "bare", m)
 			})
 		}
 	}
@@ -250,14 +275,14 @@ func (l *benchLink) join(b *testing.B, size int) func(n int, parts [][]byte) {
 	}
 }
 
-// compare has a node send in mode what is also published, in bursts that take turns. Each round
+// compare has a node send m, which is also published, in bursts that take turns. Each round
 // has connections of its own: some pairs are several percent faster than others for as long as
 // they last.
-func compare(b *testing.B, noBatch bool, mode Mode, data []byte) {
+func compare(b *testing.B, noBatch bool, m Message) {
 	const bursts = 5
 	// It fits an inbox, and the sender is at most 10 MB ahead: beyond that, the cost is that of the
 	// memory of what waits.
-	burst := min(50_000, 10_000_000/len(data))
+	burst := min(50_000, 10_000_000/len(m.Data))
 	// With as much live memory the garbage collector runs seldom, as in a program that has some, and
 	// a run says the same as the next.
 	live := make([]byte, 256<<20)
@@ -270,9 +295,9 @@ func compare(b *testing.B, noBatch bool, mode Mode, data []byte) {
 	var total time.Duration
 	for b.Loop() {
 		l := newBenchLink(b, s, false, noBatch)
-		raw := func() { l.raw(b, burst, data) }
-		node := func() { l.node(b, l.a, mode, burst, data) }
-		withReply := func() { l.rawReply(b, burst, "raw._.000000.b.s.1000", data) }
+		raw := func() { l.rawMsgs(b, burst, "", m) }
+		node := func() { l.nodeMsgs(b, l.a, burst, m) }
+		withReply := func() { l.rawMsgs(b, burst, "raw._.000000.b.s.1000", m) }
 		raw()
 		node()
 		runtime.GC()
@@ -290,7 +315,7 @@ func compare(b *testing.B, noBatch bool, mode Mode, data []byte) {
 	}
 	toRaw.report(b, "x-raw")
 	toReply.report(b, "x-reply")
-	rate(b, bursts*burst, bursts*burst*len(data), total)
+	rate(b, bursts*burst, bursts*burst*len(m.Data), total)
 }
 
 // compareLarge compares rounds of so many messages, and bytes in all.

@@ -20,7 +20,9 @@ var memberCommands = map[string]func(context.Context, *controlledMember, memberC
 		return p.startWorkload(ctx, o)
 	},
 	"send": func(ctx context.Context, p *controlledMember, o memberCommand) (w memberReport, err error) {
-		return w, p.node.SendMsg(ctx, &fabric.Message{To: o.To, Topic: o.Name, Data: paddedPayload(o.Text, o.Size), Mode: o.Mode, Ack: o.Ack})
+		return w, p.node.SendMsg(ctx, &fabric.Message{
+			To: o.To, Topic: o.Name, Header: o.Header, Data: paddedPayload(o.Text, o.Size), Mode: o.Mode, Ack: o.Ack,
+		})
 	},
 	"flush": func(ctx context.Context, p *controlledMember, _ memberCommand) (w memberReport, err error) {
 		return w, p.node.Flush(ctx)

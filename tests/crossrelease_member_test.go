@@ -59,6 +59,8 @@ type memberCommand struct {
 	N    int // the indices to request, the index to write under, or the replies to gather
 	Mode fabric.Mode
 	Ack  fabric.Ack
+	// Header is that of a message to send.
+	Header map[string][]string
 	// Peers are the members to which the workload sends messages.
 	Peers []fabric.PID
 }
@@ -79,6 +81,8 @@ type memberReport struct {
 	OutcomeUnknown bool              `json:",omitzero"` // for "lost": the message may have arrived
 	Held           map[int]uint64    `json:",omitzero"` // tokens, by index
 	Incarnations   map[string]uint64 `json:",omitzero"` // by PID
+
+	Header map[string][]string `json:",omitzero"` // of a "message"
 }
 
 // A controlledMember is a member process that executes the commands on its standard input. A test drives it
@@ -177,7 +181,7 @@ func (p *controlledMember) receive(ctx context.Context) {
 		if err != nil {
 			return
 		}
-		p.report(memberReport{Kind: "message", From: m.From, Mode: m.Mode, Text: payloadSummary(m.Data)})
+		p.report(memberReport{Kind: "message", From: m.From, Mode: m.Mode, Text: payloadSummary(m.Data), Header: m.Header})
 		var refused error
 		if strings.HasPrefix(string(m.Data), "refuse") {
 			refused = errors.New("refused")
