@@ -198,7 +198,7 @@ func (s *shellSession) enter(command string, want []string) {
 				s.t.Fatalf("%s: the shell has ended", command)
 			case line == prompt:
 				ready = true
-			case line != "" && !jobNotice.MatchString(line):
+			case line != "" && !jobNotice.MatchString(line) && !logLine.MatchString(line):
 				s.seen = append(s.seen, s.local.Replace(line))
 			}
 		case <-late:
@@ -210,8 +210,10 @@ func (s *shellSession) enter(command string, want []string) {
 var (
 	// jobNotice matches what the shell prints about a background command that has exited.
 	jobNotice = regexp.MustCompile(`^bash: line 1: |^\[\d+\][+-]? `)
-	figure    = regexp.MustCompile(`\d+(\.\d+)?(µs|ms|s|m|h)?`)
-	blank     = regexp.MustCompile(`[\s─]+`)
+	// logLine matches the lines of slog.Default that the documents leave out. Errors still count.
+	logLine = regexp.MustCompile(`^\d+/\d+/\d+ [\d:]+ (INFO|WARN) `)
+	figure  = regexp.MustCompile(`\d+(\.\d+)?(µs|ms|s|m|h)?`)
+	blank   = regexp.MustCompile(`[\s─]+`)
 )
 
 // normalizeLine removes what differs between runs: numbers, and the spacing around them.
