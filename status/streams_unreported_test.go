@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/balance"
@@ -50,5 +51,38 @@ func TestPartitionsThatNobodyReportsOn(t *testing.T) {
 			natstest.Check(t, bucket.Delete(t.Context(), consumerecord.ReportKey(pid, "bills")))
 		}
 		wantProblem(0, "64 of 64")
+	})
+}
+
+// A late write brings back the membership of a consumer that has left, while its node stays.
+func TestPartitionsOfAConsumerThatHasLeft(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		o := newOrderStream(t, s, jetstream.StreamConfig{})
+		o.consume("b", consume.Config{}, succeed)
+		stop := o.consume("a", consume.Config{}, succeed)
+		bucket := natstest.Must(o.js.Stream(t.Context(), "KV_fab_shop_production"))(t)
+		late := natstest.Must(bucket.GetLastMsgForSubject(t.Context(), "$KV.fab_shop_production.g.bills.a"))(t)
+		stop()
+
+		write := &nats.Msg{Subject: late.Subject, Header: late.Header, Data: late.Data}
+		natstest.Must(s.Connect().RequestMsg(write, time.Second))(t)
+
+		if _, got := o.after(40*time.Second, status.CodeConsumerUnreported); got[0].PID != "a" {
+			t.Errorf("the problem is %+v, want one of a", got[0])
+		}
+	})
+}
+
+// In a deploy, a member's last report precedes the view without it.
+func TestLeavingConsumerIsNoProblem(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		o := newOrderStream(t, s, jetstream.StreamConfig{})
+		o.consume("a", consume.Config{}, succeed)
+		time.Sleep(time.Minute)
+		report(t, s.Connect(), consumerecord.Report{
+			PID: "a", Inc: o.members["a"].Incarnation(), Group: "bills", Stream: "ORDERS",
+			Partitions: consumerecord.DefaultPartitions, Leaving: true,
+		})
+		o.after(time.Second)
 	})
 }

@@ -44,6 +44,10 @@ type Report struct {
 
 	// Warning says why a new group with this group's settings would be refused. Releases up to 0.4.0 do not write it.
 	Warning string `json:"warning,omitempty"`
+
+	// Leaving is set in the last report of a member, which is about to release its partitions.
+	// Releases up to 0.9.0 do not write it.
+	Leaving bool `json:"leaving,omitempty"`
 }
 
 // LastAutoSkip returns the last skip that no operator requested, or nil.

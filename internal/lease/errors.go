@@ -19,6 +19,8 @@ var (
 	ErrTaken = errors.New("claim is taken")
 	// ErrFenced means that another session has taken the claim since the grant began.
 	ErrFenced = errors.New("fenced")
+	// ErrSucceeded means that a later process has taken the PID.
+	ErrSucceeded = errors.New("a later process has taken the PID")
 	// ErrNotCandidate means that the session may write only its own records, so it cannot take claims.
 	ErrNotCandidate = errors.New("fabric: node is not a candidate")
 	// ErrPassive means that the session is passive, so it cannot hold anything.
