@@ -160,7 +160,7 @@ func (w *followerWriter) refresh(ctx context.Context) bool {
 
 func (w *followerWriter) write(ctx context.Context) error {
 	bucket := w.e.host.Session.Bucket()
-	ctx, cancel := bucket.WithStallTimeout(ctx, kv.ClassValue, followerTimeout)
+	ctx, cancel := bucket.WithStallTimeout(ctx, kv.ClassReport, followerTimeout)
 	defer cancel()
 
 	_, w.otherStopped = w.stops.Load()

@@ -191,10 +191,10 @@ func TestWriteBurstsCostNoLease(t *testing.T) {
 	}
 }
 
-func (f *slowFabric) checkBurst(start func(*slowFabric, int), units int) {
-	t := f.t
-	watch, stopWatch := context.WithCancel(t.Context())
-	defer stopWatch()
+// watchLeases samples the leases of all nodes until check is called, which fails the test if one
+// has come close to its end.
+func (f *slowFabric) watchLeases() (check func()) {
+	watch, stopWatch := context.WithCancel(f.t.Context())
 	leastLeft := natstest.Go(func() time.Duration {
 		least := fabric.DefaultLease
 		for tick := time.Tick(50 * time.Millisecond); ; {
@@ -208,6 +208,19 @@ func (f *slowFabric) checkBurst(start func(*slowFabric, int), units int) {
 			}
 		}
 	})
+	return func() {
+		stopWatch()
+		least := <-leastLeft
+		f.t.Logf("%v was left of each lease", least)
+		if least < fabric.DefaultLease/4 {
+			f.t.Errorf("only %v was left of a lease", least)
+		}
+	}
+}
+
+func (f *slowFabric) checkBurst(start func(*slowFabric, int), units int) {
+	t := f.t
+	checkLeases := f.watchLeases()
 
 	bystander := natstest.Must(f.election(f.nodes[0], "bystander").Campaign(t.Context()))(t)
 	began := time.Now()
@@ -221,13 +234,9 @@ func (f *slowFabric) checkBurst(start func(*slowFabric, int), units int) {
 	}
 	f.stop()
 	time.Sleep(2 * fabric.DefaultLease) // replaced pages are deleted later
-	stopWatch()
+	checkLeases()
 
-	least := <-leastLeft
-	t.Logf("the start took %v; the disk was busy for %v; %v was left of each lease", took, busy, least)
-	if least < fabric.DefaultLease/4 {
-		t.Errorf("only %v was left of a lease", least)
-	}
+	t.Logf("the start took %v; the disk was busy for %v", took, busy)
 	if busy < max(fabric.DefaultLease, took/2) {
 		t.Errorf("the disk was busy for %v of %v, want half of that and over a lease", busy, took)
 	}

@@ -40,6 +40,9 @@ func IsGroupMember(key string) bool { return strings.HasPrefix(key, prefixGroupM
 // IsFence reports whether key is a [Fence] key.
 func IsFence(key string) bool { return strings.HasPrefix(key, prefixFence) }
 
+// IsElectionValue reports whether key is an [ElectionValue] key.
+func IsElectionValue(key string) bool { return strings.HasPrefix(key, prefixElectionValue) }
+
 // IsGroupValue reports whether [GroupValue] has built key.
 func IsGroupValue(key string) bool { return strings.HasPrefix(key, prefixGroupValue) }
 
