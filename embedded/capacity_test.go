@@ -25,6 +25,11 @@ func TestStorageLimit(t *testing.T) {
 		{"a small disk that is full", diskUsage{size: 1200 * mib, reserved: 384 * mib}, 600 * mib},
 		{"a disk that shrinks while its pool is full", diskUsage{free: 128 * mib, size: 130 * mib, reserved: 384 * mib}, 384 * mib},
 		{"no space at all", diskUsage{}, 1}, // 0 would let nats-server choose
+		{"a member's empty disk", diskUsage{member: true, free: 100 * gib, size: 100 * gib}, 50 * gib},
+		{"a new member with little space", diskUsage{member: true, free: 300 * mib, size: 100 * gib}, 150 * mib},
+		{"a new member with very little", diskUsage{member: true, free: 40 * mib, size: 100 * gib}, 20 * mib},
+		{"a member with reservations", diskUsage{member: true, free: 200 * mib, size: 100 * gib, reserved: 5 * gib}, 5*gib + 64*mib},
+		{"a member's full disk", diskUsage{member: true, size: 100 * gib, stored: gib}, gib + 16*mib},
 	} {
 		if got := tt.usage.storageLimit(); got != tt.want {
 			t.Errorf("%s: storageLimit of %+v = %d, want %d", tt.name, tt.usage, got, tt.want)
