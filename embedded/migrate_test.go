@@ -267,7 +267,7 @@ func TestMigrateAll(t *testing.T) {
 	natstest.Check(t, os.Rename(sum, sum+".kept"))
 	natstest.Check(t, os.WriteFile(sum, []byte("damaged"), 0o600))
 	for range 2 { // the first attempt must leave the stream in place
-		check("$G/BAD", "log")
+		check("$G/BAD", "directory")
 	}
 	natstest.Check(t, os.Rename(sum+".kept", sum))
 	if names, err := embedded.Migrate(ctx, dir, dest, 1); err != nil || len(names) != 2 {

@@ -4,6 +4,8 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -12,6 +14,10 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/atomicfile"
 )
+
+// stagedSuffix marks the files of a new configuration, which nats-server 2.15.4 renames after it
+// has written their checksum.
+const stagedSuffix = ".new"
 
 // A storedConfig is the configuration of a stream or a consumer in a store, which has its checksum
 // in a second file. The format is private to nats-server; TestInterruptedConfigWrite pins it.
@@ -52,6 +58,16 @@ func (c storedConfig) updateChecksum() error {
 		return err
 	}
 	return atomicfile.Replace(c.sumPath(), c.checksum(text), 0o600)
+}
+
+// commitStaged renames the staged files. As in nats-server, the key of an encrypted configuration
+// comes first, so that another crash cannot leave the new configuration with the old key.
+func (c storedConfig) commitStaged() error {
+	key := filepath.Join(c.dir, server.JetStreamMetaFileKey)
+	if err := os.Rename(key+stagedSuffix, key); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return os.Rename(c.path()+stagedSuffix, c.path())
 }
 
 // reservedBytes returns the storage that the stream c reserves when it is not on hold. It returns 0
