@@ -79,6 +79,39 @@ func TestDoctorWarnsOfExpiringCertificate(t *testing.T) {
 	}
 }
 
+func TestDoctorWarnsOfExpiringClientCertificate(t *testing.T) {
+	const day = 24 * time.Hour
+	url := serverWithCertificate(t, "127.0.0.1", 400*day, 400*day)
+	public, key, err := ed25519.GenerateKey(rand.Reader)
+	natstest.Check(t, err)
+	encode := func(kind string, der []byte) string {
+		return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
+	}
+	t.Setenv("NATS_KEY", tempFile(t, "key.pem", encode("PRIVATE KEY", natstest.Must(x509.MarshalPKCS8PrivateKey(key))(t))))
+
+	for _, tt := range []struct {
+		age, left time.Duration
+		want      string
+	}{
+		{age: 75 * day, left: 15 * day},
+		{age: 77 * day, left: 13*day + 90*time.Minute, want: "the client certificate (CN=app) expires in 13d1h"},
+		{age: 15 * time.Hour, left: 9 * time.Hour},
+		{age: 19 * time.Hour, left: 5 * time.Hour, want: "the client certificate (CN=app) expires in"},
+		{age: 90 * day, left: -day, want: "the client certificate (CN=app) expired at"},
+	} {
+		cert := &x509.Certificate{
+			SerialNumber: big.NewInt(3), Subject: pkix.Name{CommonName: "app"}, NotBefore: time.Now().Add(-tt.age), NotAfter: time.Now().Add(tt.left),
+		}
+		der := natstest.Must(x509.CreateCertificate(rand.Reader, cert, cert, public, key))(t)
+		t.Setenv("NATS_CERT", tempFile(t, "cert.pem", encode("CERTIFICATE", der)))
+
+		_, wrong := examine(t, "-s", url)
+		if got := wrong["certificate"].Message; !strings.Contains(got, tt.want) || (got == "") != (tt.want == "") {
+			t.Errorf("after %v, with %v left: the warning = %q, want %q", tt.age, tt.left, got, tt.want)
+		}
+	}
+}
+
 // Each listed server has a certificate for its own host only.
 func TestDoctorAcceptsACertificateForEachHost(t *testing.T) {
 	byName := serverWithCertificate(t, "localhost", 1000*time.Hour, 1000*time.Hour)
