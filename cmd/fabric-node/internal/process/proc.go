@@ -12,6 +12,7 @@ type proc struct {
 	name               string
 	startTime          int64 // in clock ticks since boot
 	busy               bool  // it is runnable, or waits for the disk
+	paused             bool  // a signal has stopped it
 	exiting            bool  // it has begun to exit, and may have lost its environment
 	zombie             bool  // it has exited, and is not reaped yet
 }
