@@ -6,13 +6,18 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 )
 
-// maxMutantAttempts is how often a mutant is run if it times out while the machine gets slower.
-const maxMutantAttempts = 3
+const (
+	// maxMutantAttempts is how often a mutant is run if it times out while the machine gets slower.
+	maxMutantAttempts = 3
+	// maxDifferentFailures is how often a mutant is run if another test fails each time.
+	maxDifferentFailures = 6
+)
 
 // A suiteResult is the outcome of one run of a suite.
 type suiteResult struct {
@@ -30,8 +35,8 @@ type mutantJudge struct {
 
 // judge returns what has caught the mutant, or "". original runs the suite without it.
 //
-// A timeout counts only if the original, run right afterwards, needs at most half of that time.
-// Otherwise the machine has become slower, and the mutant is run again with a longer timeout.
+// A test in real time can also fail from load, so a mutant is caught only if the same test fails
+// twice, with no passing run in between.
 func (j *mutantJudge) judge(original func() suiteResult, mutated func(timeout time.Duration) suiteResult) (caughtBy string, err error) {
 	if j.timeout == 0 {
 		if _, err := j.measure(original); err != nil {
@@ -39,6 +44,22 @@ func (j *mutantJudge) judge(original func() suiteResult, mutated func(timeout ti
 		}
 	}
 
+	var failures []string
+	for range maxDifferentFailures {
+		failure, err := j.runMutant(original, mutated)
+		if err != nil || failure == "" || slices.Contains(failures, failure) {
+			return failure, err
+		}
+		failures = append(failures, failure)
+	}
+	return "", fmt.Errorf("no test has failed twice, of %q: repeat this on a quieter machine", failures)
+}
+
+// runMutant returns how one run of the suite fails with the mutant, or "" if it passes.
+//
+// A timeout counts only if the original, run right afterwards, needs at most half of that time.
+// Otherwise the machine has become slower, and the mutant is run again with a longer timeout.
+func (j *mutantJudge) runMutant(original func() suiteResult, mutated func(timeout time.Duration) suiteResult) (failure string, err error) {
 	for range maxMutantAttempts {
 		timeout := j.timeout
 		result := mutated(timeout)
@@ -51,7 +72,7 @@ func (j *mutantJudge) judge(original func() suiteResult, mutated func(timeout ti
 			return "", err
 		}
 		if took <= timeout/2 {
-			return fmt.Sprintf("hanging for %v, where the original takes %v", timeout, took), nil
+			return "hanging", nil
 		}
 	}
 	return "", errors.New("the mutant timed out, but the original keeps getting slower too: repeat this on a quieter machine")

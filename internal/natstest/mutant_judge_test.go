@@ -14,10 +14,10 @@ func TestMutantJudge(t *testing.T) {
 		want     string
 	}{
 		"survives":                   {[]time.Duration{time.Second}, time.Second, "not caught"},
-		"hangs":                      {[]time.Duration{time.Second, time.Second}, forever, "caught"},
+		"hangs":                      {[]time.Duration{time.Second, time.Second, time.Second}, forever, "caught"},
 		"first run builds releases":  {[]time.Duration{10 * time.Minute}, time.Second, "not caught"},
 		"survives on a busy machine": {[]time.Duration{time.Second, time.Minute}, time.Minute, "not caught"},
-		"hangs on a busy machine":    {[]time.Duration{time.Second, time.Minute, time.Minute}, forever, "caught"},
+		"hangs on a busy machine":    {[]time.Duration{time.Second, time.Minute, time.Minute, time.Minute}, forever, "caught"},
 		"machine keeps slowing down": {[]time.Duration{time.Second, time.Minute, time.Hour, 10 * time.Hour}, forever, "error"},
 	} {
 		original := func() suiteResult {
@@ -40,6 +40,32 @@ func TestMutantJudge(t *testing.T) {
 		}
 		if got != tt.want {
 			t.Errorf("%s: %s, want %s", name, got, tt.want)
+		}
+	}
+}
+
+func TestMutantMustFailATestTwice(t *testing.T) {
+	for _, tt := range []struct {
+		failures []string // of each run with the mutant
+		want     string
+		wantErr  bool
+	}{
+		{failures: []string{"TestA", "TestA"}, want: "TestA"},
+		{failures: []string{"TestA", ""}},
+		{failures: []string{"TestA", "TestB", ""}},
+		{failures: []string{"TestA", "TestB", "TestB"}, want: "TestB"},
+		{failures: []string{"TestA", "TestB", "TestC", "TestD", "TestE", "TestF"}, wantErr: true},
+	} {
+		runs := 0
+		original := func() suiteResult { return suiteResult{took: time.Second} }
+		mutated := func(time.Duration) suiteResult {
+			runs++
+			return suiteResult{failure: tt.failures[runs-1]}
+		}
+
+		got, err := new(mutantJudge).judge(original, mutated)
+		if got != tt.want || (err != nil) != tt.wantErr {
+			t.Errorf("%q: caught by %q with the error %v, want %q and an error: %v", tt.failures, got, err, tt.want, tt.wantErr)
 		}
 	}
 }
