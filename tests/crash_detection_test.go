@@ -76,6 +76,7 @@ func TestKilledProcessIsSeenAtOnce(t *testing.T) {
 	})
 	stopped := fabric.PID("v0")
 	ps[stopped].signal(syscall.SIGSTOP)
+	bounds := natstest.WatchTimeBounds(t)
 	for i := range victims - 1 {
 		pid := fabric.PID(fmt.Sprint("v", i+1))
 		began := time.Now()
@@ -84,7 +85,7 @@ func TestKilledProcessIsSeenAtOnce(t *testing.T) {
 		took := time.Since(began)
 		t.Logf("%s: others have its indices %v after the kill", pid, took.Round(time.Millisecond))
 		if took > lease/2 {
-			t.Errorf("%s: others have its indices %v after the kill, of a lease of %v", pid, took, lease)
+			bounds.Missed("%s: others have its indices %v after the kill, of a lease of %v", pid, took, lease)
 		}
 	}
 	for pid, reason := range <-failures {
@@ -104,12 +105,13 @@ func TestKilledProcessIsBackAtOnce(t *testing.T) {
 	s := natstest.Start(t)
 	const lease = 20 * time.Second
 	p := roleConfig{Role: "member", PID: "a", URL: s.URL(), Lease: lease}
+	bounds := natstest.WatchTimeBounds(t)
 	for range 4 {
 		began := time.Now()
 		a := startRole(t, p)
 		a.await("joined", atLeast(1))
 		if took := time.Since(began); took > lease/2 {
-			t.Errorf("started and joined after %v", took)
+			bounds.Missed("started and joined after %v", took)
 		} else {
 			t.Logf("started and joined after %v", took)
 		}

@@ -103,12 +103,13 @@ func TestElectionOnAFailingCluster(t *testing.T) {
 	c.WaitReady()
 	awaitStored(t, c)
 
+	bounds := natstest.WatchTimeBounds(t)
 	// resumed waits until the bucket takes writes and the short lease is valid. It returns the first of these moments.
 	resumed := func(after string) time.Time {
 		stored := awaitStored(t, c)
 		took := awaitValid(t, quick).Sub(stored)
 		if t.Logf("%s: the short lease is valid %v after the bucket takes writes", after, took.Round(time.Millisecond)); took > maxResumeDelay {
-			t.Errorf("%s: a lease of %v is valid too late, want %v", after, quickLease, maxResumeDelay)
+			bounds.Missed("%s: a lease of %v is valid too late, want %v", after, quickLease, maxResumeDelay)
 		}
 		return stored
 	}
