@@ -43,7 +43,7 @@ jobs:
       - run: .ci/run
   slow:
     runs-on: ubuntu-latest
-    timeout-minutes: 45
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
         with:
@@ -54,5 +54,4 @@ jobs:
       # Not part of .ci/run, because its result depends on an online database, and so on the day.
       - run: go run "$(grep govulncheck .ci/tools)" ./...
       - run: .ci/promtool "$RUNNER_TEMP" && echo "$RUNNER_TEMP" >>"$GITHUB_PATH"
-      - run: FABRIC_TEST=ci go test -p 4 -timeout 40m ./...
-      - run: cd examples/orders && FABRIC_TEST=ci go test .
+      - run: FABRIC_TEST=ci .ci/test
