@@ -89,7 +89,11 @@ func (c *mailCounts) addTo(f *Fabric) {
 // checkMailbox reports durable messages that no process fetches.
 func (f *Fabric) checkMailbox(m Mail) {
 	here := f.Member(m.PID) != nil
-	if m.Waiting == 0 || here && m.Mailbox {
+	if m.Waiting == 0 {
+		return
+	}
+	if here && m.Mailbox {
+		f.checkBlockedMailbox(m)
 		return
 	}
 	p := Problem{Severity: Warning, PID: m.PID, Fix: "start " + string(m.PID) + " with its mailbox", causedBy: m.PID}
@@ -102,6 +106,18 @@ func (f *Fabric) checkMailbox(m Mail) {
 	}
 	f.addProblem(CodeMailUndelivered, p, f.command("mail list"), "%s waiting for %s, which %s",
 		plural(m.Waiting, "durable message is", "durable messages are"), m.PID, why)
+}
+
+// checkBlockedMailbox reports durable messages that a member does not fetch, because its program
+// keeps as many as it may.
+func (f *Fabric) checkBlockedMailbox(m Mail) {
+	v := f.Member(m.PID).Vitals
+	if v == nil || !v.mailBlocked || uint64(m.Waiting) <= v.mailFetched {
+		return
+	}
+	p := Problem{Severity: Warning, PID: m.PID, Fix: "make its program receive every message and call Done, or raise Mailbox.InFlight"}
+	f.addProblem(CodeMailUndelivered, p, f.command("mail list"),
+		"durable messages are waiting for %s, which has fetched as many as it may and has finished none for minutes", m.PID)
 }
 
 // checkDeadLetters reports recent dead letters, and storage for them that is nearly full.

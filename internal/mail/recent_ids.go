@@ -29,6 +29,12 @@ func (i *recentIDs) add(id string) bool {
 	return !known
 }
 
+func (i *recentIDs) has(id string) bool {
+	_, current := i.current[id]
+	_, previous := i.previous[id]
+	return current || previous
+}
+
 func (i *recentIDs) remove(id string) {
 	delete(i.current, id)
 	delete(i.previous, id)

@@ -207,8 +207,12 @@ func TestGoldenWireOfLevel2(t *testing.T) {
 	if got, ok := b.TagOf(string(g.Bytes("how-are-you", ask.Append([]byte(a.Reply("a", Nobody))))), "a", Nobody); !ok || got != ask {
 		t.Errorf("how are you is read as %+v, %v, want %+v", got, ok, ask)
 	}
-	if got, ok := ParseVitals(append(g.Bytes("vitals", vitals.Append(nil)), 0, 2, 1)); !ok || got != vitals {
+	if got, ok := ParseVitals(append(g.Bytes("vitals", vitals.Append(nil)), 0, 128, 1)); !ok || got != vitals {
 		t.Errorf("vitals are read as %+v, %v, want %+v", got, ok, vitals)
+	}
+	vitals.MailBlocked, vitals.MailFetched = true, 256
+	if got, ok := ParseVitals(vitals.Append(nil)); !ok || got != vitals {
+		t.Errorf("vitals with a blocked mailbox are read as %+v, %v, want %+v", got, ok, vitals)
 	}
 	host := NewSubjects("c_1", "test", "web-1.example.com")
 	g.Bytes("name-with-dots", []byte(host.Peer("db.example.com")+" "+host.ReplyAll()+" "+host.Signal("elect-db.example.com")))

@@ -15,10 +15,17 @@ type Vitals struct {
 	Trouble uint8
 	// Unread says that Reliable messages wait in an inbox that nothing reads.
 	Unread bool
+	// MailBlocked says that the mailbox has long stood still at its in-flight limit. MailFetched is
+	// then the number of its records that the program has got.
+	MailBlocked bool
+	MailFetched uint64
 }
 
-// vitalsUnread is the bit for Vitals.Unread in the byte of flags, which is omitted if it is 0.
-const vitalsUnread = 1
+// The bits of the byte of flags, which is omitted if it is 0.
+const (
+	vitalsUnread      = 1
+	vitalsMailBlocked = 2 // MailFetched follows, as a uvarint
+)
 
 func (v *Vitals) numbers() [13]*uint64 {
 	return [...]*uint64{
@@ -34,11 +41,22 @@ func (v Vitals) Append(b []byte) []byte {
 		b = binary.AppendUvarint(b, *n)
 	}
 	b = append(binary.AppendUvarint(b, uint64(len(v.Version))), v.Version...)
+
+	var flags byte
+	if v.Unread {
+		flags |= vitalsUnread
+	}
+	if v.MailBlocked {
+		flags |= vitalsMailBlocked
+	}
 	switch {
-	case v.Unread:
-		b = append(b, v.Trouble, vitalsUnread)
+	case flags != 0:
+		b = append(b, v.Trouble, flags)
 	case v.Trouble != 0:
 		b = append(b, v.Trouble)
+	}
+	if v.MailBlocked {
+		b = binary.AppendUvarint(b, v.MailFetched)
 	}
 	return b
 }
@@ -63,5 +81,9 @@ func ParseVitals(data []byte) (v Vitals, ok bool) {
 		v.Trouble = rest[0]
 	}
 	v.Unread = len(rest) > 1 && rest[1]&vitalsUnread != 0
+	if len(rest) > 1 && rest[1]&vitalsMailBlocked != 0 {
+		v.MailFetched, size = binary.Uvarint(rest[2:])
+		v.MailBlocked = size > 0
+	}
 	return v, true
 }
