@@ -65,7 +65,7 @@ func serveTasks(a *actor) {
 			return nil
 		})
 	})
-	if joined.Load() { // joining may fail in an outage
+	if joined.Load() { // joining may fail: the exception to "Work resumes after a fault"
 		a.checkReturn(what, err)
 	}
 }
@@ -80,20 +80,29 @@ func (a *actor) storeCheckpoint(ctx context.Context, i int, put func(key string)
 
 func (a *actor) setEvicted(group string, p *process, evicted bool) {
 	pid := p.node.PID()
+	var err error
 	if evicted {
-		a.callWithin(a.moveTimeout(), fmt.Sprint("balance.Evict ", pid, " from ", group), func(ctx context.Context) error {
+		err = a.callWithin(a.moveTimeout(), fmt.Sprint("balance.Evict ", pid, " from ", group), func(ctx context.Context) error {
 			return balance.Evict(ctx, a.node, group, pid, nil)
 		})
-		return
+	} else {
+		err = a.callWithin(a.run.lease/2, fmt.Sprint("balance.Restore ", pid, " in ", group), func(ctx context.Context) error {
+			return balance.Restore(ctx, a.node, group, pid)
+		})
 	}
-	a.callWithin(a.run.lease/2, fmt.Sprint("balance.Restore ", pid, " in ", group), func(ctx context.Context) error {
-		return balance.Restore(ctx, a.node, group, pid)
-	})
+	if err != nil {
+		a.run.evictionFailed.Store(true)
+	}
 }
 
-// repeatEvictions makes up for a call of Evict or Restore that has failed, or was lost with the
-// store. It moves nothing otherwise.
+// repeatEvictions repeats the calls of Evict and Restore, but only if one has failed ("An
+// interrupted call says what it may have done"), if a lost store may have forgotten one ("NATS has
+// lost its data" in docs/troubleshooting.md), or if workers have evicted members at random.
 func repeatEvictions(actors []*actor, group string) {
+	r := actors[0].run
+	if !r.evictionFailed.Load() && r.storeLosses.Load() == 0 && !r.hasWorkers() {
+		return
+	}
 	for _, a := range actors {
 		actors[0].setEvicted(group, a.process, a.evicted.Load())
 	}

@@ -33,10 +33,13 @@ func messaging() *feature {
 		},
 		setUp: lowerMaxPayload,
 		serve: func(a *actor) {
-			a.concurrently(handleInbox, handleService, readStreams, greetNewMembers, greetAllMembers)
+			a.concurrently(handleInbox, handleService, readStreams, greetNewMembers, greetAllMembers, sendMail)
 		},
-		converged: everyGreetingArrives,
-		probe:     exchangeMessages,
+		faults: []fault{{"slow handler", sendSlowMessage}},
+		converged: func(actors []*actor) error {
+			return errors.Join(everyDurableMessageIsSettled(actors), everyGreetingArrives(actors))
+		},
+		probe: exchangeMessages,
 	}
 }
 
@@ -50,14 +53,23 @@ func (a *actor) echo(cb *callbacks) func(context.Context, *fabric.Message) ([]by
 	return func(ctx context.Context, m *fabric.Message) ([]byte, error) {
 		defer cb.enter(a, "the handler")()
 		a.checkFirstArrival(m)
-		return m.Data, a.behave(ctx)
+		recordResult := a.run.mail.recordDelivery(a, m)
+
+		work := a.behave
+		if m.Type == slowType {
+			work = a.handleSlowly
+		}
+		err := work(ctx)
+		recordResult(ctx, err)
+		return m.Data, err
 	}
 }
 
 func (a *actor) checkFirstArrival(m *fabric.Message) {
+	a.checkContent(m)
 	_, again := a.received.LoadOrStore(string(m.Data), true)
 	if m.Mode == fabric.Durable || m.Topic != "" {
-		return // it is redelivered after a failure, or each handler gets a copy
+		return // the mail ledger checks redeliveries, and each handler of a topic gets a copy
 	}
 	if again {
 		failf("duplicate: %s gets the message %.60s again", a.label, m.Data)
@@ -80,8 +92,12 @@ func handleMessages(a *actor) {
 }
 
 func handleInbox(a *actor) {
+	workers := 1 + a.below(3)
+	if a.patient && a.run.hasFault("slow handler") {
+		workers += maxSlowMessages
+	}
 	err := a.callBlocking("Node.Handle", func(ctx context.Context, cb *callbacks) error {
-		return a.node.Handle(ctx, 1+a.below(3), a.echo(cb))
+		return a.node.Handle(ctx, workers, a.echo(cb))
 	})
 	a.checkReturn("Node.Handle", err)
 }
@@ -135,12 +151,12 @@ func send(a *actor) {
 }
 
 func (a *actor) sendTo(to fabric.PID, mode fabric.Mode, data []byte) error {
-	m := &fabric.Message{To: to, Mode: mode, Data: data}
+	m := a.newMessage(to, mode, data)
 	if mode == fabric.Acked {
 		m.Ack = pick(a.dice, fabric.Accepted, fabric.Handled)
 	}
 	return a.call(fmt.Sprintf("Node.SendMsg %v to %s: %.60s", mode, to, m.Data), func(ctx context.Context) error {
-		return a.node.SendMsg(ctx, m)
+		return a.sendMessage(ctx, m)
 	})
 }
 
@@ -162,14 +178,16 @@ func receive(a *actor) {
 	}
 
 	a.checkFirstArrival(m)
+	recordResult := a.run.mail.recordDelivery(a, m)
 	a.pause()
 	if m.IsRequest() {
 		a.call("Message.Reply", func(ctx context.Context) error { return m.Reply(ctx, m.Data) })
 	}
-	done := func(ctx context.Context) error { return m.Done(ctx, pick(a.dice, nil, errCallback)) }
-	if a.call("Message.Done", done) != nil {
-		// A call whose context had ended did nothing, and the mailbox may wait for this message.
-		a.callWithin(promptly, "Message.Done", done)
+
+	// If the context has ended, Done does nothing. The program then keeps m until its process ends.
+	result := pick(a.dice, nil, errCallback)
+	if a.call("Message.Done", func(ctx context.Context) error { return m.Done(ctx, result) }) == nil {
+		recordResult(a.run.t.Context(), result)
 	}
 }
 

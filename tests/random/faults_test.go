@@ -24,6 +24,7 @@ func allFaults() []fault {
 		{"leave in an outage", leaveInOutage},
 		{"restart server", restartServerWith(func(*run) {})},
 		{"change distance", changeDistance},
+		{"vanish", vanish},
 	}, returnFaults()...)
 }
 
@@ -32,6 +33,8 @@ func allFaults() []fault {
 func returnFaults() []fault {
 	return []fault{
 		{"cut", cutWith((*natstest.Link).Cut)},
+		{"long cut", cutForLong},
+		{"replace and return", replaceAndReturn},
 		{"leave", leave},
 		{"crash", crash},
 		{"lose store", restartServerWith((*run).deleteStore)},
@@ -87,6 +90,45 @@ func cutWith(cut func(*natstest.Link)) func(*host, *actor) {
 		}
 		a.link.Heal()
 	}
+}
+
+// cutForLong outlasts what the server and the other processes still keep for an absent one.
+func cutForLong(_ *host, a *actor) {
+	a.link.Cut()
+	time.Sleep(a.between(3*a.run.lease, 10*a.run.lease))
+	if a.chance(30) {
+		a.link.Kill()
+	}
+	a.link.Heal()
+}
+
+// vanish is a crash that the server does not notice, so it keeps the subscriptions and the pull
+// requests of the process.
+func vanish(h *host, a *actor) {
+	a.link.Cut()
+	a.endInBackground()
+	h.restart(a)
+}
+
+// replaceAndReturn starts a successor while a process is cut off. The process then returns alive,
+// and one of the two must end.
+func replaceAndReturn(h *host, a *actor) {
+	a.link.Cut()
+	h.startProcess()
+	time.Sleep(a.between(10*time.Millisecond, 2*a.run.lease))
+	if a.chance(30) {
+		a.link.Kill()
+	}
+	a.link.Heal()
+
+	successor := h.process()
+	select {
+	case <-a.node.Context().Done():
+	case <-successor.node.Context().Done(): // after a lost store, the faster one gets the PID
+	case <-time.After(joinTimeout):
+		failf("two holders of the PID: %s and %s still run after %v", a.name, successor.name, joinTimeout)
+	}
+	a.endNode("Node.Leave", a.node.Leave)
 }
 
 func leave(h *host, a *actor) {
@@ -154,6 +196,7 @@ func restartServerWith(whileDown func(*run)) func(*host, *actor) {
 
 // deleteStore deletes all streams of the stopped server, except those that the stream ledger checks.
 func (r *run) deleteStore() {
+	r.storeLosses.Add(1)
 	r.stream.mayReplay.Store(true)
 	streams := filepath.Join(r.server.StoreDir(), "jetstream", "*", "streams", "*")
 	for _, dir := range natstest.Must(filepath.Glob(streams))(r.t) {

@@ -31,7 +31,7 @@ func (a *actor) greet(to fabric.Member) {
 	ctx, cancel := context.WithTimeout(a.ctx, a.run.lease)
 	defer cancel()
 	data := a.newData()
-	err := a.node.SendMsg(ctx, &fabric.Message{To: to.PID, Mode: fabric.Reliable, Data: data})
+	err := a.sendMessage(ctx, a.newMessage(to.PID, fabric.Reliable, data))
 	a.logf("greets %s (incarnation %d) with %s: %v", to.Meta[processKey], to.Incarnation, data, err)
 	if err != nil {
 		return
@@ -64,7 +64,7 @@ func greetAllMembers(a *actor) {
 }
 
 // everyGreetingArrives excuses a greeting whose sender has ended, or whose receiver has ended or
-// was declared failed.
+// was declared failed: the exception to "Reliable messages arrive once and in order".
 func everyGreetingArrives(actors []*actor) error {
 	r := actors[0].run
 	running := map[string]*process{}

@@ -27,6 +27,8 @@ type feature struct {
 
 	// The remaining fields may be nil, except for converged.
 
+	// faults are those that only this feature has.
+	faults []fault
 	// keys begin the bucket's keys at whose writes a fault may aim.
 	keys []string
 	// move asks that the work of p go to other processes, or come back.
@@ -150,7 +152,7 @@ func (p *plan) addWorkers(d *dice, turn int) {
 	}
 
 	faultPercent := pick(d, 0, 30, 60, 100)
-	for _, f := range allFaults() {
+	for _, f := range append(allFaults(), p.featureFaults()...) {
 		if d.chance(faultPercent) {
 			p.faults = append(p.faults, f)
 		}
@@ -174,7 +176,8 @@ func (p *plan) addEpisodes(d *dice, turn int) {
 	p.lease = pick(d, 3*time.Second, fabric.DefaultLease)
 	p.names = pick(d, 1, 1, 2)
 	p.jobInterval = p.lease / 2
-	p.roles = d.chance(25) && !p.hasMailboxes() // only an admin creates its own mailbox
+	// Only an admin recreates a lost mailbox: the exception to "Work resumes after a fault".
+	p.roles = d.chance(25) && !p.hasMailboxes()
 	p.electionService = d.chance(50)
 
 	p.consumerPartitioned = true
@@ -188,6 +191,22 @@ func (p *plan) addEpisodes(d *dice, turn int) {
 	for range 2 + d.below(3) {
 		p.faults = append(p.faults, pick(d, pick(d, allFaults(), returnFaults())...))
 	}
+	for _, f := range p.featureFaults() {
+		if d.chance(50) {
+			p.faults = append(p.faults, f)
+		}
+	}
+}
+
+func (p plan) featureFaults() (faults []fault) {
+	for _, f := range p.features {
+		faults = append(faults, f.faults...)
+	}
+	return faults
+}
+
+func (p plan) hasFault(name string) bool {
+	return slices.ContainsFunc(p.faults, func(f fault) bool { return f.name == name })
 }
 
 func (p plan) hasWorkers() bool { return p.episodes == 0 }

@@ -128,11 +128,36 @@ func plantedFaults() map[string]plantedFault {
 			feature: messaging(), want: "no progress of messaging",
 			inject: func(_ *host, a *actor) { a.received.Clear() },
 		},
+		"lost durable message": {
+			feature: messaging(), want: "no progress of messaging: the durable message planted",
+			inject: func(_ *host, a *actor) {
+				a.run.mail.recordSend(a, &fabric.Message{To: "a", Data: []byte("planted")})(nil)
+			},
+		},
+		"dead letter without a cause": {
+			feature: messaging(), want: "wrong dead letter: planted for planted has failed 0 times",
+			inject: func(_ *host, a *actor) {
+				m := &fabric.Message{To: "planted", Data: []byte("planted")}
+				a.run.mail.recordSend(a, m)(nil)
+				a.run.mail.checkDeadLetter(&fabric.DeadLetter{Message: m})
+			},
+		},
+		"header that is lost": {
+			feature: messaging(), want: "wrong message",
+			inject: func(_ *host, a *actor) {
+				a.run.contents.Store("planted", content{header: nats.Header{"Tenant": {"1"}}})
+				a.node.Send(a.ctx, a.pid, []byte("planted"))
+			},
+		},
 		"requests that fail": {
 			feature: messaging(), want: "failure of messaging after the recovery",
 			inject: func(_ *host, a *actor) {
 				go a.node.Handle(a.ctx, 1, func(_ context.Context, m *fabric.Message) ([]byte, error) {
 					a.checkFirstArrival(m)
+					if !m.IsRequest() {
+						a.run.mail.recordDelivery(a, m)(a.ctx, nil)
+						return nil, nil
+					}
 					return nil, errCallback
 				})
 			},

@@ -88,6 +88,8 @@ func (r *run) offerWork(a *actor) error {
 func (r *run) awaitRecovery(d *dice) {
 	logf("the faults have stopped")
 	began := time.Now()
+	r.awaitOfferedWork(d, began)
+
 	var actors []*actor
 	for {
 		actors = r.checkers(d)
@@ -115,6 +117,23 @@ func (r *run) awaitRecovery(d *dice) {
 		failf("slow recovery: the last message has arrived %v after the last fault", took)
 	}
 	logf("recovered after %v", took)
+}
+
+// awaitOfferedWork waits for the work that was offered before the faults stopped. New work would
+// hide a fault, as the next message of a partition repairs its cursor.
+func (r *run) awaitOfferedWork(d *dice, began time.Time) {
+	for _, f := range r.features {
+		for f.offerWork != nil {
+			err := f.converged(r.checkers(d))
+			if err == nil {
+				break
+			}
+			if time.Since(began) > r.recoveryTimeout() {
+				failf("no progress of %s: %v, %v after the last fault", f.name, err, time.Since(began).Round(time.Second))
+			}
+			time.Sleep(r.lease / 4)
+		}
+	}
 }
 
 func (r *run) checkOneLease(actors []*actor) error {

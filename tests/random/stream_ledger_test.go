@@ -26,7 +26,7 @@ const (
 // A streamLedger publishes the messages of the consumer group, and checks what becomes of them.
 type streamLedger struct {
 	js        jetstream.JetStream
-	mayReplay atomic.Bool // so outputs may be stored twice
+	mayReplay atomic.Bool // an exception to "Outputs are stored exactly once" applies
 
 	mu      sync.Mutex
 	keys    map[uint64]string // of the messages whose publication was acknowledged, by sequence
@@ -104,6 +104,12 @@ func (l *streamLedger) markSkipped(seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.skipped[seq] = true
+}
+
+func (l *streamLedger) hasSkipped() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.skipped) > 0
 }
 
 // checkOrder fails if m reaches a handler before an earlier message of its key is done.

@@ -10,13 +10,17 @@ import (
 )
 
 // mayOutlastItsCause reports whether the manual keeps a problem for a minute or more after the work
-// has resumed. Some of these need callbacks that fail, which only the workers have.
+// has resumed, and this run has had its cause. See "Problem codes" in docs/troubleshooting.md.
 func (r *run) mayOutlastItsCause(code status.Code) bool {
 	switch code {
-	case status.CodeLeaderFailing, status.CodeDeadLetters, status.CodeConsumerSkipped:
-		return true // a crash counts as a failure of the leader, and as an attempt at a message
+	case status.CodeDeadLetters:
+		return r.mail.hasDeadLetters() // the ledger has found a cause for each
+	case status.CodeConsumerSkipped:
+		return r.stream.hasSkipped()
+	case status.CodeLeaderFailing:
+		return r.hasWorkers() || len(r.faults) > 0 // a leader that is lost has failed
 	case status.CodeWorkFailing, status.CodePreemptionLoop:
-		return r.hasWorkers()
+		return r.hasWorkers() // only their callbacks fail
 	}
 	return false
 }
@@ -68,6 +72,7 @@ func (r *run) checkStatusOfRunningWork(actors []*actor) error {
 func (r *run) compareStatus(actors []*actor, snapshot *status.Fabric) error {
 	for _, g := range snapshot.Groups {
 		for _, holder := range g.Members {
+			// A share that is "away" is reserved: the exception to "Work resumes after a fault".
 			if holder.Count > 0 && holder.Standing != "away" && !serves(actors, holder.PID, holder.Incarnation) {
 				return fmt.Errorf("it shows a former process of %s as a holder in %s", holder.PID, g.Name)
 			}
