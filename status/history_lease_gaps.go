@@ -224,7 +224,7 @@ var lapseReasons = map[kv.Trouble]string{
 	kv.Unanswered: "NATS did not accept writes, as with a full disk",
 	kv.NoRoom:     "JetStream had reached a storage limit",
 	kv.Denied:     "NATS denied the writes",
-	kv.Unserved:   "the bucket was missing or had no leader",
+	kv.Unserved:   "the bucket was missing, or NATS had no quorum",
 }
 
 // emitLapse emits a Lapsed event. It merges lapses that overlap and have the same reason into one event.

@@ -18,9 +18,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
-// An OutageError means that the fabric cannot be read, because its bucket has no leader, or
-// JetStream does not reply although its server does. That lasts a few seconds while the servers of
-// a cluster elect a leader, and otherwise until the Problem is fixed.
+// An OutageError means that the fabric cannot be read, because its bucket or JetStream as a whole
+// has no leader, or JetStream does not reply although its server does. That lasts a few seconds
+// while the servers of a cluster elect a leader, and otherwise until the Problem is fixed.
 type OutageError struct {
 	// Problem has the code [CodeNATSNoQuorum] or [CodeNATSStorageFull], or for a standalone server
 	// [CodeNATSWritesHang]. Servers that have reached their storage limit look like servers without
@@ -33,13 +33,13 @@ type OutageError struct {
 func (e *OutageError) Error() string { return e.Problem.Text + ": " + e.Problem.Fix }
 func (e *OutageError) Unwrap() error { return e.err }
 
-// explainOutage returns an OutageError if err says that the bucket has no leader or that JetStream
+// explainOutage returns an OutageError if err says that JetStream has no leader or
 // is silent, and otherwise err.
 func (r *reader) explainOutage(ctx context.Context, err error) error {
 	var cause stallCause
 	switch {
 	case errors.Is(err, kv.ErrNoLeader):
-		cause = stallCauses[r.bucket.WhyNoLeader(ctx)]
+		cause = noLeaderCauses[r.bucket.WhyNoLeader(ctx)]
 	case !errors.Is(err, errJetStreamSilent):
 		return err
 	case r.control.NC.ConnectedClusterName() == "":
@@ -47,7 +47,7 @@ func (r *reader) explainOutage(ctx context.Context, err error) error {
 	default:
 		// Servers turn JetStream off when their disks are full. The code is the one that the
 		// fabric's members report then, so that an alert does not alternate between two.
-		cause = stallCause{CodeNATSNoQuorum, "JetStream does not reply, as when most servers are down or their disks are full", stallCauses[kv.Unserved].fix}
+		cause = stallCause{CodeNATSNoQuorum, "JetStream does not reply, as when most servers are down or their disks are full", quorumFix}
 	}
 	return &OutageError{Problem{Code: cause.code, Severity: Critical, Text: cause.text, Fix: cause.fix}, err}
 }

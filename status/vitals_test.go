@@ -3,6 +3,7 @@ package status_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -100,6 +101,54 @@ func TestNoQuorum(t *testing.T) {
 			`natsfabric_stalled{fabric="shop/production"} 1`,
 			`natsfabric_problems_by_code{code="nats_no_quorum",fabric="shop/production"} 1`,
 		)
+	})
+}
+
+// Reads need a majority of all servers, and writes only one of the bucket's replicas. The outage says
+// which of the two is missing.
+func TestOutageNamesItsQuorum(t *testing.T) {
+	reply := func(text string) func([]byte) []byte { return func([]byte) []byte { return []byte(text) } }
+	const unavailable = `{"error":{"code":503,"err_code":10008,"description":"JetStream system temporarily unavailable"}}`
+	bucket := func(leader string, silence time.Duration) string {
+		return fmt.Sprintf(`{"config":{"num_replicas":3},"cluster":{"leader":%q,"replicas":[{"name":"b","active":%d},{"name":"c","active":%[2]d}]}}`,
+			leader, silence)
+	}
+	for name, tt := range map[string]struct{ info, want string }{
+		"the bucket has a leader":    {bucket("a", time.Second), "NATS has no quorum, although the bucket has a leader and stores renewals"},
+		"it has none":                {bucket("", time.Second), "NATS has no quorum, so the bucket has no leader"},
+		"its leader has no majority": {bucket("a", 9*time.Second), "NATS has no quorum, so the bucket has no leader"},
+		"nobody describes it":        {unavailable, "NATS has no quorum"},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			observer := join(t, s.Link(), "web")
+			defer s.Intercept("$JS.API.STREAM.MSG.GET.>", reply(unavailable))()
+			defer s.Intercept("$JS.API.INFO", reply(unavailable))()
+			defer s.Intercept("$JS.API.STREAM.INFO.>", reply(tt.info))()
+
+			_, err := status.Read(t.Context(), status.Config{Node: observer})
+			if outage, ok := errors.AsType[*status.OutageError](err); !ok || outage.Problem.Text != tt.want {
+				t.Errorf("Read = %v, want the outage %q", err, tt.want)
+			}
+		})
+	}
+}
+
+// A member whose renewals are stored, but which cannot read after a reconnect, blames the quorum of
+// all servers.
+func TestLapseNamesTheQuorumOfAllServers(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		link := s.Link()
+		term := lead(t, join(t, link, "a"), "billing")
+		defer s.Intercept("$JS.API.STREAM.MSG.GET.>", func([]byte) []byte {
+			return []byte(`{"error":{"code":503,"err_code":10008,"description":"JetStream system temporarily unavailable"}}`)
+		})()
+		link.Kill()
+
+		held := fabric.Held(term.Context())
+		natstest.Await(t, "the end of the lease", held.Done())
+		if got, want := context.Cause(held).Error(), "a majority of all JetStream servers"; !strings.Contains(got, want) {
+			t.Errorf("the term ended with %q, want a cause with %q", got, want)
+		}
 	})
 }
 
