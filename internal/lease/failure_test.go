@@ -42,7 +42,7 @@ func FuzzEncodeMore(f *testing.F) {
 	f.Add(strings.Repeat("\x00<é\xff", 200))
 	f.Fuzz(func(t *testing.T, text string) {
 		text = truncateText(text, maxFailureText)
-		more := encodeMore(Report{Failure: &Failure{Text: text, Group: strings.Repeat("g", 64)}, AbandonedConns: 1000, NoServices: true})
+		more := encodeMore(Report{Failure: &Failure{Text: text, Group: strings.Repeat("g", 64)}, AbandonedConns: 1000, NoServices: true, Cluster: clusterIDOf(text)})
 		if got := ParseReport(more).Failure; len(more) > maxMore || got == nil || !strings.HasPrefix(text, got.Text) {
 			t.Errorf("%q is stored in %d bytes and read as %+v, want a prefix in at most %d", text, len(more), got, maxMore)
 		}

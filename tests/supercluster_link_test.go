@@ -1,0 +1,218 @@
+package tests
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/balance"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/status"
+)
+
+// unexpiringLease outlasts a test, so that only evidence can remove a member.
+const unexpiringLease = 5 * time.Minute
+
+// A serverLink joins two servers that are not in one cluster. The first stores the bucket.
+type serverLink struct {
+	addrs   [2]string
+	domain  string
+	proxies []*natstest.Proxy
+}
+
+func startGatewayLink(t *testing.T) serverLink {
+	c := natstest.StartSupercluster(t, 0, 1, 1)
+	return serverLink{addrs: [2]string{c.Addr(0), c.Addr(1)}, proxies: c.Gateways()}
+}
+
+func startLeafLink(t *testing.T) serverLink {
+	port := natstest.Must(natstest.FreePort())(t)
+	proxy := natstest.NewProxy(t, fmt.Sprint("127.0.0.1:", port), 1)
+	hub := natstest.Start(t, func(o *server.Options) {
+		o.ServerName = "hub"
+		o.JetStreamDomain = "hub"
+		o.LeafNode = server.LeafNodeOpts{Host: "127.0.0.1", Port: port, Advertise: proxy.Addr()}
+	})
+	leaf := natstest.Start(t, func(o *server.Options) {
+		o.ServerName = "leaf"
+		o.JetStreamDomain = "leaf"
+		o.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: []*url.URL{{Scheme: "nats-leaf", Host: proxy.Addr()}}}}
+	})
+	addr := func(s *natstest.Server) string { return must(url.Parse(s.URL())).Host }
+	return serverLink{addrs: [2]string{addr(hub), addr(leaf)}, domain: "hub", proxies: []*natstest.Proxy{proxy}}
+}
+
+// await waits until a request in each direction ends with want.
+func (l serverLink) await(t *testing.T, want error) {
+	t.Helper()
+	for from := range l.addrs {
+		caller, responder := natstest.Dial(t, l.addrs[from]), natstest.Dial(t, l.addrs[1-from])
+		subject := nats.NewInbox()
+		natstest.Subscribe(t, responder, subject, func(m *nats.Msg) { m.Respond(nil) })
+		until(t, func() error {
+			_, err := caller.Request(subject, nil, time.Second)
+			return errorUnless(errors.Is(err, want), "a request over the link = %v, want %v", err, want)
+		})
+	}
+}
+
+// A linkedFabric has members on both sides of a serverLink.
+type linkedFabric struct {
+	t    *testing.T
+	link serverLink
+	env  string
+
+	// The coordinator, its neighbor and the victim are on one side, and remote is on the other.
+	coordinator, neighbor, victim, remote *fabric.Node
+	paths                                 map[*fabric.Node]*natstest.Proxy
+}
+
+func newLinkedFabric(t *testing.T, link serverLink, coordinatorSide int) *linkedFabric {
+	f := &linkedFabric{t: t, link: link, env: fmt.Sprint("side", coordinatorSide), paths: map[*fabric.Node]*natstest.Proxy{}}
+	leave(t, f.join("creator", 0))
+	f.coordinator = f.join("coordinator", coordinatorSide)
+	f.remote = f.join("remote", 1-coordinatorSide)
+	f.neighbor = f.join("neighbor", coordinatorSide)
+	f.victim = f.join("victim", coordinatorSide)
+
+	// Only members of a group poll the coordinator.
+	natstest.Must(balance.Join(t.Context(), f.remote, balance.Config{Group: "work"}))(t)
+	for n := range f.paths {
+		if n.Context().Err() == nil {
+			awaitView(t, n, hasMembers(4))
+		}
+	}
+	return f
+}
+
+func (f *linkedFabric) join(pid fabric.PID, side int) *fabric.Node {
+	f.t.Helper()
+	path := natstest.NewProxy(f.t, f.link.addrs[side], 1)
+	n := join(f.t, "nats://"+path.Addr(), pid, withLease(unexpiringLease), func(c *fabric.Config) {
+		c.Env = f.env
+		c.Domain = f.link.domain
+		c.NATS = []nats.Option{nats.IgnoreDiscoveredServers()}
+	})
+	f.paths[n] = path
+	return n
+}
+
+// crash disconnects n for good.
+func (f *linkedFabric) crash(n *fabric.Node) {
+	f.paths[n].Sever()
+	canceled, cancel := context.WithCancel(f.t.Context())
+	cancel()
+	var leaving sync.WaitGroup
+	leaving.Go(func() { _ = n.Leave(canceled) })
+	f.t.Cleanup(leaving.Wait)
+}
+
+// recordChanges returns a function that lists the changes of n's view since this call.
+func recordChanges(t *testing.T, n *fabric.Node) (changes func() []string) {
+	var mu sync.Mutex // guards seen
+	var seen []string
+	synced := make(chan struct{})
+
+	var reader sync.WaitGroup
+	t.Cleanup(reader.Wait)
+	reader.Go(func() {
+		for c, err := range n.Changes(t.Context()) {
+			mu.Lock()
+			switch {
+			case err != nil:
+			case c.Kind == fabric.Synced:
+				seen = nil
+				close(synced)
+			default:
+				seen = append(seen, fmt.Sprint(c.Member.PID, " ", c.Kind))
+			}
+			mu.Unlock()
+		}
+	})
+	natstest.Await(t, "the first view", synced)
+
+	return func() []string {
+		mu.Lock()
+		defer mu.Unlock()
+		return slices.Clone(seen)
+	}
+}
+
+// While a gateway or a leaf node reconnects, its server reports "no responders" for everybody behind
+// it. That fails no member and replaces no coordinator, on whichever side the coordinator is. A crash
+// in the coordinator's own cluster is still noticed long before the lease expires.
+func TestLostServerLinkFailsNoMember(t *testing.T) {
+	natstest.Gate(t)
+	t.Parallel()
+	for name, start := range map[string]func(*testing.T) serverLink{"gateway": startGatewayLink, "leaf": startLeafLink} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			link := start(t)
+			link.await(t, nil)
+			fabrics := []*linkedFabric{newLinkedFabric(t, link, 0), newLinkedFabric(t, link, 1)}
+			changes := map[*linkedFabric]func() []string{}
+			for _, f := range fabrics {
+				changes[f] = recordChanges(t, f.neighbor)
+			}
+
+			for _, p := range link.proxies {
+				p.Sever()
+			}
+			link.await(t, nats.ErrNoResponders)
+			for _, f := range fabrics {
+				natstest.Check(t, f.coordinator.Send(t.Context(), "remote", nil))
+			}
+			time.Sleep(time.Second) // a poll and two probes take half of that
+			for _, p := range link.proxies {
+				p.Heal()
+			}
+			link.await(t, nil)
+
+			for _, f := range fabrics {
+				f.checkUnchanged(changes[f])
+				f.checkCrashesAreNoticed()
+			}
+		})
+	}
+}
+
+// checkUnchanged checks that nobody was suspected, and that the coordinator is the same.
+func (f *linkedFabric) checkUnchanged(changes func() []string) {
+	late := f.join("late", 0) // its view follows those that the fault may have caused
+	natstest.Eventually(f.t, "a view with the late member", func() bool { return slices.Contains(changes(), "late join") })
+	if got, want := changes(), []string{"late join"}; !slices.Equal(got, want) {
+		f.t.Errorf("%s: the changes are %q, want %q", f.env, got, want)
+	}
+
+	snapshot := natstest.Must(status.Read(natstest.Within(f.t, waitTimeout), status.Config{Node: late}))(f.t)
+	if got, want := snapshot.Coordinator.PID, f.coordinator.PID(); got != want {
+		f.t.Errorf("%s: the coordinator is %q, want %q", f.env, got, want)
+	}
+	leave(f.t, late)
+}
+
+// checkCrashesAreNoticed crashes two members whose absence only the remote member can find. It must
+// pass that on to those in their cluster.
+func (f *linkedFabric) checkCrashesAreNoticed() {
+	isMember := func(n *fabric.Node) bool {
+		return slices.ContainsFunc(f.neighbor.View().Members, func(m fabric.Member) bool { return m.PID == n.PID() })
+	}
+
+	f.crash(f.victim)
+	until(f.t, func() error {
+		_ = f.remote.Send(f.t.Context(), f.victim.PID(), nil) // its 503 is the evidence
+		return errorUnless(!isMember(f.victim), "%s: the victim is still a member", f.env)
+	})
+
+	f.crash(f.coordinator)
+	natstest.Eventually(f.t, f.env+" to drop its coordinator", func() bool { return !isMember(f.coordinator) })
+}
