@@ -56,7 +56,9 @@ func consumeConfig() json.RawMessage {
 
 // newConsumeWorkload creates the streams.
 func newConsumeWorkload(nm *nemesis) *consumeWorkload {
-	w := &consumeWorkload{nm: nm, js: natstest.JetStream(nm.t, nm.c.Connect(nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond)))}
+	nc := natstest.Dial(nm.t, nm.c.RegionURL(homeRegion), nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond),
+		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+	w := &consumeWorkload{nm: nm, js: natstest.JetStream(nm.t, nc)}
 	input := jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.*"}, Replicas: 3}
 	if *nemesisPartitioned {
 		if *nemesisOld || *nemesisAllOld {
