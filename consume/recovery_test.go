@@ -18,11 +18,11 @@ import (
 )
 
 // The next owner works through a backlog in one partition with few writes of its cursor: hardly any if no message can be
-// skipped, and otherwise one for many workers.
+// skipped soon, and otherwise one for many workers.
 func TestBacklogAfterCrash(t *testing.T) {
-	for _, tt := range []struct{ attempts, maxWrites int }{{0, 5}, {100, 60}} {
+	for _, tt := range []struct{ attempts, maxWrites int }{{0, 5}, {3, 60}, {4, 5}} {
 		natstest.RunBubble(t, fmt.Sprint("attempts=", tt.attempts), func(t *testing.T, s *natstest.Server) {
-			b, cfg := newFixture(t, s), Config{Attempts: tt.attempts}
+			b, cfg := newFixture(t, s), Config{Attempts: tt.attempts, Backoff: 4 * time.Second} // one failure before the crash
 			for range 3 {
 				b.send(keysOfOnePartition(100)...)
 			}
