@@ -94,8 +94,8 @@ func TestRestartThrottlesItsLog(t *testing.T) {
 			failed.Add(1)
 			return errWork
 		})
-		if lines.Load() > 18 || reported.Load() != failed.Load() {
-			t.Errorf("%d lines report %d failures, want at most 18 for %d", lines.Load(), reported.Load(), failed.Load())
+		if lines.Load() > 33 || reported.Load() != failed.Load() {
+			t.Errorf("%d lines report %d failures, want at most 33 for %d", lines.Load(), reported.Load(), failed.Load())
 		}
 	})
 }

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/faultlog"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/outage"
@@ -22,6 +24,9 @@ type Election struct {
 	cfg   Config
 	key   string
 	claim *lease.Claim
+
+	// faultLog is cfg.Logger at a limited rate, for faults that all elections may have at once.
+	faultLog *slog.Logger
 }
 
 // A Leader describes the leader of an election, as stored in the bucket. If PID is empty, the election has
@@ -57,7 +62,19 @@ func New(node *fabric.Node, cfg Config) (*Election, error) {
 	}
 	e := &Election{node: node, host: host, cfg: cfg, key: bucketkey.Election(cfg.Name)}
 	e.claim = e.host.Session.Claim(e.key)
+	e.faultLog = faultThrottleOf(node).Logger(cfg.Logger)
 	return e, nil
+}
+
+// faultThrottleOf returns the throttle that all elections of a node share, because one outage makes
+// all of them fail.
+func faultThrottleOf(node *fabric.Node) *faultlog.Throttle {
+	shared, _ := inside.Host(node).Session.Shared("election fault log", func() (any, error) {
+		throttle := new(faultlog.Throttle)
+		context.AfterFunc(node.Context(), throttle.Flush)
+		return throttle, nil
+	})
+	return shared.(*faultlog.Throttle)
 }
 
 // Campaign waits until this node leads and returns its term. It is low-level: the caller must call
@@ -186,7 +203,7 @@ func (t *Term) reportResult(ctx context.Context, err error) {
 	case cause == nil && (t.e.cfg.HoldOnSuspend || t.Valid()):
 		t.Fail(err)
 	case !errors.Is(err, cause) && !errors.Is(err, context.Canceled) && !errors.Is(err, ctx.Err()):
-		t.e.cfg.Logger.Warn("the leader's work failed while it was stopping", "election", t.e.cfg.Name, "pid", t.e.node.PID(), "term", t.Number(), "err", err)
+		t.e.faultLog.Warn("the leader's work failed while it was stopping", "election", t.e.cfg.Name, "pid", t.e.node.PID(), "term", t.Number(), "err", err)
 	}
 }
 
@@ -256,7 +273,7 @@ func (t *Term) resignAfterWork(ctx context.Context) {
 	defer cancel()
 
 	if err := t.Resign(ctx); err != nil {
-		t.e.cfg.Logger.Warn("cannot release the leadership, so the next leader may have to wait for the lease to expire", "election", t.e.cfg.Name, "err", err)
+		t.e.faultLog.Warn("cannot release the leadership, so the next leader may have to wait for the lease to expire", "election", t.e.cfg.Name, "err", err)
 	}
 }
 
