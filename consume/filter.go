@@ -9,6 +9,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/names"
+	"github.com/natsfabric/natsfabric/internal/streamrecord"
 )
 
 const (
@@ -23,7 +24,11 @@ const (
 const noPartition = -1
 
 // partitionOfMessage returns the partition of a message in a group with the filter f and so many partitions, or noPartition.
+// The records of natsfabric belong to no partition.
 func partitionOfMessage(f *consumerecord.Filter, m *Message, partitions int) int {
+	if streamrecord.IsMarked(m.Header) {
+		return noPartition
+	}
 	if f != nil && len(f.Subjects) > 0 && !slices.ContainsFunc(f.Subjects, func(s string) bool { return names.Matches(m.Subject, s) }) {
 		return noPartition
 	}

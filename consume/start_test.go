@@ -19,7 +19,7 @@ func TestConcurrentFirstMembersAgreeOnStart(t *testing.T) {
 		link := b.s.Link()
 		link.Delay(10 * time.Millisecond)
 		member := func(n *fabric.Node) *groupSetup {
-			c := newConsumer(t.Context(), n, nil, Config{Group: "g", Start: Start{New: true}})
+			c := newConsumer(t.Context(), n, nil, Config{Group: "g", Start: Start{New: true}, Logger: logTo(t, "a")})
 			return &groupSetup{cfg: c.cfg, bucket: c.bucket, output: c.output}
 		}
 		early, late := member(b.node("a")), member(b.nodeOn(link, "b"))

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/names"
+	"github.com/natsfabric/natsfabric/internal/streamrecord"
 )
 
 // Callers may not set these headers. The first kind is the publisher's own guard, and a rollup would remove
@@ -28,6 +29,9 @@ const streamCheckAttempts = 8
 func (p *StreamPublisher) validate(ctx context.Context, m *nats.Msg) error {
 	if m.Subject == p.fenceSubject {
 		return &ConfigError{"subject", "it is reserved for the fence"}
+	}
+	if streamrecord.IsMarked(m.Header) {
+		return &ConfigError{"header", streamrecord.Header + " is reserved, because readers skip messages with it"}
 	}
 	for key := range m.Header {
 		if key := strings.ToLower(key); strings.HasPrefix(key, expectedHeaderPrefix) || key == rollupHeader {

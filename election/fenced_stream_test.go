@@ -222,7 +222,7 @@ func TestFencedStreamRefusesOtherSubjects(t *testing.T) {
 			refused("Publish to "+subject, err)
 			checkPrompt(t, "Publish to "+subject, began)
 		}
-		for _, header := range []string{"Nats-Expected-Last-Sequence", "Nats-Expected-Last-Subject-Sequence", "Nats-Expected-Stream", "Nats-Rollup"} {
+		for _, header := range []string{"Nats-Expected-Last-Sequence", "Nats-Expected-Last-Subject-Sequence", "Nats-Expected-Stream", "Nats-Rollup", "Fabric-Record"} {
 			m := nats.NewMsg("orders.new")
 			m.Header.Set(header, "77")
 			_, err := p.PublishMsg(contextWithoutDeadline(t), m)

@@ -8,6 +8,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/actionrecord"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/streamrecord"
 )
 
 // The messages between candidates and leaders, and the record that fences a stream, are encoded as the golden file says.
@@ -26,7 +27,7 @@ func TestGoldenLevel1Messages(t *testing.T) {
 	} {
 		checkGolden(t, g, m.Op, m)
 	}
-	checkGolden(t, g, "stream-fence", fenceRecord{Election: "boss", PID: "a", Term: 4, Token: token, Nonce: "n1"})
+	checkGolden(t, g, "stream-fence", streamrecord.Fence{Election: "boss", PID: "a", Term: 4, Token: token, Nonce: "n1"})
 }
 
 // The job record, the messages and the claim that level 4 has extended are encoded as the golden file says.

@@ -42,7 +42,7 @@ func TestGoldenLevel3(t *testing.T) {
 		}.WithSeal(0),
 		"start":    Start{Partitions: DefaultPartitions, Level: 3, Created: at, Seq: 40},
 		"requests": []Request{{"r", 112, "ada", at, true, "616461", 1, 0}},
-		"receipt":  StragglerResult{true, at, []OutputMsg{{"bills.ada", []byte("x")}}},
+		"receipt":  StragglerResult{true, at, []OutputMsg{{Subject: "bills.ada", Data: []byte("x")}}},
 		"report": Report{
 			Key: ReportKey("a", "g"), PID: "a", Inc: 7, Group: "g", Stream: "ORDERS", Behind: 9, Oldest: at, Keys: 1, Stuck: []Stuck{stuck},
 			Blocked: 1, InOrder: true, Skips: 1, Skip: &stuck, DeadLetter: "DEAD",

@@ -92,6 +92,8 @@ type StragglerResult struct {
 type OutputMsg struct {
 	Subject string `json:"subject"`
 	Data    []byte `json:"data"`
+	// Header is unknown to releases up to 0.9.0, which store the output without it.
+	Header map[string][]string `json:"header,omitempty"`
 }
 
 // ParseStragglerResult decodes a stored result. An invalid one counts as a handler that has failed.
