@@ -172,6 +172,9 @@ func (w *followerWriter) write(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := w.e.host.Session.CheckNoSuccessor(ctx, previous.Value); err != nil {
+		return err
+	}
 	old, ok := electionrecord.ParseFollower(previous)
 	inFlight := w.lastGuard != nil && *w.lastGuard == previous.Rev
 	if w.record.Stopped && !inFlight && !old.Since.Equal(w.record.Since) {

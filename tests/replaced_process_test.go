@@ -8,6 +8,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/consume"
+	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/inside"
@@ -34,6 +35,9 @@ func TestReplacedProcessKeepsOffItsSuccessorsRecords(t *testing.T) {
 			if g, err := balance.Join(ctx, node, outageGroup); err == nil {
 				g.Leave(ctx)
 			}
+		}},
+		{bucketkey.JobFollower("a", "work"), time.Second, func(ctx context.Context, node *fabric.Node) {
+			workElection(node).Each(ctx, election.Every(time.Hour), func(context.Context, *election.Term, time.Time) error { return nil })
 		}},
 		{bucketkey.ConsumerReport("a", "work"), 3 * time.Second, func(ctx context.Context, node *fabric.Node) {
 			if c, err := consume.Join(ctx, node, outageConsumer); err == nil {
