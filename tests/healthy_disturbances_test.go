@@ -47,6 +47,30 @@ func (c *healthyCell) causeOutages() {
 	}
 }
 
+// outlastLeases disconnects all replicas for two leases. Each has several connections, which return
+// at different moments.
+func (c *healthyCell) outlastLeases() {
+	length := 2 * c.replicas[0].node.Lease()
+	for range 2 {
+		terms := c.outbox.terms.Load()
+		c.monitor.excuseAll(length)
+		c.expectReconnects(c.replicas, func() {
+			for _, r := range c.replicas {
+				r.path.Sever()
+			}
+			time.Sleep(length)
+			for _, r := range c.replicas {
+				r.path.Heal()
+			}
+		})
+
+		c.monitor.awaitStepsAfter(time.Now())
+		if c.outbox.terms.Load() == terms {
+			c.t.Error("the relay's term has outlasted the outage")
+		}
+	}
+}
+
 // awaitRenewalDue returns just before r learns of a renewal, when the least of its lease is left.
 func (c *healthyCell) awaitRenewalDue(r *serviceReplica) {
 	awaitRenewal := func() time.Time {

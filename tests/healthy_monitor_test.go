@@ -19,6 +19,7 @@ type workUnit string
 
 const (
 	leaderUnit workUnit = "the leader"
+	relayUnit  workUnit = "the relay"
 	lockUnit   workUnit = "the lock"
 	jobUnit    workUnit = "the job"
 )
@@ -29,7 +30,8 @@ func (u workUnit) isPartition() bool   { return strings.HasPrefix(string(u), "pa
 
 // A workMonitor follows the calls of all replicas. Between start and stop, it fails the test if:
 //
-//   - a call is told to stop now, or fails, although its replica has not crashed;
+//   - a call is told to stop now, or fails, although its replica has neither crashed nor lost its
+//     lease in a long outage;
 //   - a call is asked to finish, although its replica keeps running and its unit does not move;
 //   - a unit's next step is later than the disturbance allows, on whichever replica.
 type workMonitor struct {
@@ -52,7 +54,7 @@ type unitProgress struct {
 }
 
 func newWorkMonitor(t *testing.T) *workMonitor {
-	units := map[workUnit]*unitProgress{leaderUnit: {}, lockUnit: {}, jobUnit: {}}
+	units := map[workUnit]*unitProgress{leaderUnit: {}, relayUnit: {}, lockUnit: {}, jobUnit: {}}
 	for i := range pollerPartitions {
 		units[partitionUnit(i)] = &unitProgress{}
 	}
@@ -111,6 +113,15 @@ func (m *workMonitor) excuse(unit workUnit, d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.units[unit].excusedUntil = time.Now().Add(d)
+}
+
+// excuseAll lets all units stand still for d.
+func (m *workMonitor) excuseAll(d time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, p := range m.units {
+		p.excusedUntil = time.Now().Add(d)
+	}
 }
 
 // allowFailover gives the units of a crashed replica the time that the guarantees allow.
@@ -182,6 +193,7 @@ func (c workCall) end(ctx context.Context, err error) {
 
 		pid := c.replica.node.PID()
 		switch held := fabric.Held(ctx); {
+		case m.disturbance.endsLeases && (ctx.Err() != nil || errors.Is(err, fabric.ErrLost)):
 		case held.Err() != nil:
 			m.failf("%s was told to stop now on %s: %v", c.unit, pid, context.Cause(held))
 		case c.replica.ctx.Err() != nil: // it was stopped on purpose

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,6 +39,7 @@ type serviceReplica struct {
 	path    networkPath
 	monitor *workMonitor
 	faults  *unitFaults
+	outbox  *outboxTable
 
 	ctx      context.Context // canceled as by a signal
 	cancel   context.CancelFunc
@@ -49,7 +51,7 @@ type serviceReplica struct {
 }
 
 func (c *healthyCell) startReplica(pid fabric.PID) *serviceReplica {
-	r := &serviceReplica{monitor: c.monitor, faults: &c.faults}
+	r := &serviceReplica{monitor: c.monitor, faults: &c.faults, outbox: &c.outbox}
 	cfg := config("", pid, withLease(c.lease))
 	cfg.Logger = slog.New(slog.NewTextHandler(c.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	r.path = c.site.newPath(&cfg)
@@ -58,6 +60,7 @@ func (c *healthyCell) startReplica(pid fabric.PID) *serviceReplica {
 	c.replicas = append(c.replicas, r)
 
 	r.run("leader", r.lead)
+	r.run("relay", r.relayOutbox)
 	r.run("lock holder", r.shipOrders)
 	r.run("poller", r.pollTenants)
 	r.run("consumer", r.billOrders)
@@ -107,7 +110,7 @@ func (r *serviceReplica) run(name string, program func(context.Context) error) {
 
 // lead is the leader of docs/election.md, with its cursor.
 func (r *serviceReplica) lead(ctx context.Context) error {
-	e, err := election.New(r.node, election.Config{Name: "billing", Grace: time.Second, Service: true})
+	e, err := election.New(r.node, election.Config{Name: "billing", Grace: time.Second, Service: true, Restart: true})
 	if err != nil {
 		return err
 	}
@@ -128,10 +131,60 @@ func (r *serviceReplica) lead(ctx context.Context) error {
 	})
 }
 
-// shipOrders repeats the example of docs/locks.md, so the replicas hold the lock in turn.
+// An outboxTable stands for a table of the service's database. It always has another row, and its
+// rows are numbered from 1.
+type outboxTable struct {
+	terms  atomic.Int32 // of the relay
+	sent   atomic.Int64 // the last row that the relay has published
+	billed atomic.Int64 // the highest row that the consumer has handled
+}
+
+// relayedSubject is that of the outbox's rows. They are further orders of the first customer.
+const relayedSubject = "orders.0.relayed"
+
+// relayOutbox is the leader of docs/fencing.md, which publishes to the stream of the consumer.
+func (r *serviceReplica) relayOutbox(ctx context.Context) error {
+	js, err := r.node.JetStream(ctx)
+	if err != nil {
+		return err
+	}
+	defer js.Conn().Close()
+	e, err := election.New(r.node, election.Config{Name: "relay", Restart: true})
+	if err != nil {
+		return err
+	}
+	return e.Lead(ctx, func(ctx context.Context, term *election.Term) (err error) {
+		call := r.monitor.begin(r, relayUnit)
+		defer func() { call.end(ctx, err) }()
+		r.outbox.terms.Add(1)
+
+		p, err := election.FenceStream(ctx, js, term, "ORDERS", "orders.fence")
+		for err == nil {
+			row := r.outbox.sent.Load() + 1
+			if _, err = p.Publish(ctx, relayedSubject, fmt.Append(nil, row)); err == nil {
+				r.outbox.sent.Store(row)
+				call.progress(stepInterval)
+				err = pause.For(ctx, stepInterval)
+			}
+		}
+		return err
+	})
+}
+
+// billRow fails the test if a row of the outbox overtakes another. A row may arrive again.
+func (r *serviceReplica) billRow(data []byte) {
+	row, err := strconv.ParseInt(string(data), 10, 64)
+	if billed := r.outbox.billed.Load(); err != nil || row > billed+1 {
+		r.monitor.failf("%s got the row %q after row %d", r.node.PID(), data, billed)
+	}
+	r.outbox.billed.CompareAndSwap(row-1, row)
+}
+
+// shipOrders repeats the example of docs/locks.md, so the replicas hold the lock in turn. Each call
+// stands for a request, so a lost lock fails only that one. The monitor judges the loss.
 func (r *serviceReplica) shipOrders(ctx context.Context) error {
 	locks, err := lock.New(r.node, lock.Config{})
-	for err == nil {
+	for err == nil || errors.Is(err, lock.ErrLost) {
 		err = locks.Do(ctx, "order/4711", func(ctx context.Context, _ *lock.Lock) (err error) {
 			call := r.monitor.begin(r, lockUnit)
 			defer func() { call.end(ctx, err) }()
@@ -186,6 +239,15 @@ func (r *serviceReplica) billOrders(ctx context.Context) error {
 		return err
 	}
 	return c.Handle(ctx, func(ctx context.Context, m *consume.Message) (err error) {
+		switch m.Subject {
+		case "orders.fence":
+			r.monitor.failf("the consumer of %s got the record of the relay's fence", r.node.PID())
+			return nil
+		case relayedSubject:
+			r.billRow(m.Data)
+			return nil
+		}
+
 		unit := customerUnit(m.Key)
 		call := r.monitor.begin(r, unit)
 		defer func() { call.end(ctx, err) }()

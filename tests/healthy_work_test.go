@@ -42,6 +42,8 @@ type disturbance struct {
 	maxDelay time.Duration
 	// rebalances says that members come or go, so that partitions may move.
 	rebalances bool
+	// endsLeases says that all work may be told to stop. It must resume, and no program may return.
+	endsLeases bool
 	// distantLease replaces the default lease if the servers are distant.
 	distantLease time.Duration
 }
@@ -49,6 +51,7 @@ type disturbance struct {
 var disturbances = []disturbance{
 	// After an outage, the consumer may still wait for up to 2 s of its backoff.
 	{name: "outage", cause: (*healthyCell).causeOutages, maxDelay: 6 * time.Second},
+	{name: "long outage", cause: (*healthyCell).outlastLeases, maxDelay: 10 * time.Second, endsLeases: true},
 	{name: "server restart", cause: (*healthyCell).restartServers, maxDelay: 6 * time.Second},
 	{name: "deploy", cause: (*healthyCell).deploy, maxDelay: 5 * time.Second, rebalances: true},
 	{name: "failing unit", cause: (*healthyCell).failUnits, maxDelay: 2 * time.Second},
@@ -101,6 +104,7 @@ type healthyCell struct {
 	lease     time.Duration // 0: the default
 	monitor   *workMonitor
 	faults    unitFaults
+	outbox    outboxTable
 	replicas  []*serviceReplica // those that are running, the oldest first
 }
 
@@ -131,6 +135,8 @@ func runHealthyCell(t *testing.T, s site, condition siteCondition, d disturbance
 	// A lease that the disturbance has put at risk ends within this time.
 	time.Sleep(c.replicas[0].node.Lease())
 	c.monitor.awaitStepsAfter(ended)
+	sent := c.outbox.sent.Load()
+	natstest.Eventually(t, "the relayed rows to be billed", func() bool { return c.outbox.billed.Load() >= sent })
 }
 
 // checkCondition fails the test unless a replica experiences the cell's condition.
