@@ -33,8 +33,9 @@ func TestHealthyWorkAcrossRegions(t *testing.T) {
 	for name, region := range map[string]int{"home": homeRegion, "remote": remoteRegion} {
 		t.Run(name, func(t *testing.T) {
 			s := newRegionSite(t, regionLease, []int{3, 3}, []int{remoteRegion, homeRegion, remoteRegion})
+			// Each of the three restarts can lose a request, which is retried only after its timeout.
 			runHealthyCell(t, s, condition, disturbance{
-				name: "rolling restart", maxDelay: 20 * time.Second, distantLease: regionLease,
+				name: "rolling restart", maxDelay: 30 * time.Second, distantLease: regionLease,
 				cause: func(c *healthyCell) { c.restartRegion(region) },
 			})
 		})

@@ -289,7 +289,21 @@ func (c *Cluster) running() (nodes []*node) {
 // still catching up does not count towards a majority.
 func (c *Cluster) WaitReady() {
 	c.t.Helper()
-	c.retry("cluster not ready", c.probe)
+	regions := map[int][]*node{}
+	for _, nd := range c.running() {
+		regions[nd.region] = append(regions[nd.region], nd)
+	}
+	if len(regions) == 0 {
+		c.t.Fatal("natstest: cluster not ready: no member runs")
+	}
+
+	// Each step has timeouts of its own, because distant regions take several round trips for each.
+	for _, nd := range c.running() {
+		c.retry("gateway not ready", func(ctx context.Context) error { return nd.checkGateways(ctx, len(regions)-1) })
+	}
+	for region, nodes := range regions {
+		c.retry("cluster not ready", func(ctx context.Context) error { return c.probeRegion(ctx, region, nodes) })
+	}
 }
 
 // LeaderOf returns the member that leads a stream. It waits until there is one.
@@ -409,30 +423,6 @@ func (nd *node) readMonitor(ctx context.Context, page string) ([]byte, error) {
 	return text, err
 }
 
-// probe checks the gateways, and then each region in which a member runs.
-func (c *Cluster) probe(ctx context.Context) error {
-	running := c.running()
-	if len(running) == 0 {
-		return errors.New("no member runs")
-	}
-	regions := map[int][]*node{}
-	for _, nd := range running {
-		regions[nd.region] = append(regions[nd.region], nd)
-	}
-
-	for _, nd := range running {
-		if err := nd.checkGateways(ctx, len(regions)-1); err != nil {
-			return err
-		}
-	}
-	for region, nodes := range regions {
-		if err := c.probeRegion(ctx, region, nodes); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // probeRegion creates a stream on the running members of a region, and deletes it.
 func (c *Cluster) probeRegion(ctx context.Context, region int, nodes []*node) error {
 	var js jetstream.JetStream
@@ -461,6 +451,9 @@ func (c *Cluster) probeRegion(ctx context.Context, region int, nodes []*node) er
 		cfg.Subjects = []string{"natstest.probe." + name}
 		cfg.Placement = &jetstream.Placement{Cluster: name}
 	}
+
+	ctx, cancelCreation := context.WithTimeout(c.t.Context(), apiTimeout)
+	defer cancelCreation()
 	st, err := js.CreateStream(ctx, cfg)
 	if err != nil {
 		return err
