@@ -20,8 +20,8 @@ func (r *Receiver) noteBlockage(now time.Time) {
 }
 
 // Blocked reports whether the program has as many messages as it may, and has long finished none.
-// fetched is then the number of records of which no message is held back. So if the mailbox has more
-// records than that, some messages wait for the program to call Done.
+// fetched is then the number of records of which no message is held back. So if the mailbox has
+// more records than that, some messages wait for the program to call Done.
 func (r *Receiver) Blocked() (fetched int, blocked bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -126,7 +126,8 @@ func (l *mailLedger) recordDelivery(a *actor, m *fabric.Message) (recordResult f
 }
 
 // checkDeadLetter fails unless the message has used up its attempts. Besides a failure, only the
-// end of a process can cost one: "Deal with messages that keep failing" in docs/durable-messages.md.
+// end of a process can cost one: "Deal with messages that keep failing" in
+// docs/durable-messages.md.
 func (l *mailLedger) checkDeadLetter(d *fabric.DeadLetter) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
