@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 // TestGoldenStreamSettings checks that releases agree on the settings of the mail streams and of a mailbox.
@@ -29,4 +30,21 @@ func TestGoldenStreamSettings(t *testing.T) {
 	b := Box{PID: "a", Subjects: "fab.c1.test.d.a.*", AckWait: 5 * time.Second, InFlight: 256, Idle: 7 * 24 * time.Hour}
 	settings := natstest.Must(json.Marshal(b.config()))(t)
 	g.JSON("mailbox", settings)
+}
+
+// TestGoldenAttempts holds what a receiver tells its successors and package status.
+func TestGoldenAttempts(t *testing.T) {
+	g := natstest.OpenGolden(t, "level6/mail.txt")
+	entry := uncounted{N: 1, At: 2, Attempts: 3, Running: true}
+	written := natstest.Must(json.Marshal(uncountedRecord{Key: "n.b.mail", BySeq: map[uint64]uncounted{5: entry}}))(t)
+	var old uncountedRecord
+	natstest.Check(t, json.Unmarshal(g.JSON("attempts", written), &old))
+	if got := old.BySeq[5]; got != entry {
+		t.Errorf("the entry is read as %+v, want %+v", got, entry)
+	}
+
+	want := wire.Vitals{MailBlocked: true, MailFetched: 256}
+	if got, ok := wire.ParseVitals(g.Bytes("vitals", want.Append(nil))); !ok || got != want {
+		t.Errorf("vitals are read as %+v, %v, want %+v", got, ok, want)
+	}
 }
