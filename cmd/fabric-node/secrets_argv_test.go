@@ -95,6 +95,7 @@ var (
 func TestFlagsTakeNoSecrets(t *testing.T) {
 	seen := 0
 	for _, cmd := range commandsBelow(newRoot(&cli.App{})) {
+		cmd.InitDefaultHelpFlag() // also merges the global flags
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
 			if !secretFlagName.MatchString(f.Name) || f.Value.Type() == "bool" || f.Value.Type() == "int" || f.Value.Type() == "uint64" {
 				return
