@@ -108,9 +108,10 @@ func (s Set) Count() (n int) {
 
 // Has reports whether i is in the set.
 func (s Set) Has(i int) bool {
-	for sp := range s.eachSpan() {
+	// Each request to a group calls Has, so it avoids eachSpan, whose iterator allocates.
+	for sp := range s.parse {
 		if i >= sp.first && i < sp.end() {
-			return true
+			return s.valid()
 		}
 	}
 	return false

@@ -69,3 +69,10 @@ func FuzzSet(f *testing.F) {
 		}
 	})
 }
+
+func TestSetHasAllocatesNothing(t *testing.T) {
+	s := Set("0-3,7,10-20")
+	if got := testing.AllocsPerRun(10, func() { s.Has(15) }); got != 0 {
+		t.Errorf("Has allocates %v times, want 0", got)
+	}
+}
