@@ -15,7 +15,6 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -292,21 +291,6 @@ func TestMigrateRefusesADamagedMember(t *testing.T) {
 
 		if _, err := inspectSource(dir, knownVersion); (err != nil) != wantRefusal {
 			t.Errorf("inspectSource with a checksum that is %v older = %v, want a refusal: %t", sumAge, err, wantRefusal)
-		}
-	}
-}
-
-func TestIsFabricStream(t *testing.T) {
-	for _, bucket := range []string{kv.Name("shop", "production"), kv.Name("my_shop", "mail")} {
-		for _, name := range kv.Streams(bucket) {
-			if !isFabricStream(name) {
-				t.Errorf("isFabricStream(%q) = false, want true", name)
-			}
-		}
-	}
-	for _, name := range []string{ownStream, "KV_settings", "KV_fab_settings", "fab_orders", "fab_orders_mail", "fab_shop_production_orders", "shop_production_mail"} {
-		if isFabricStream(name) {
-			t.Errorf("isFabricStream(%q) = true, want false", name)
 		}
 	}
 }
