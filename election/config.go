@@ -54,15 +54,15 @@ type Config struct {
 	Service bool
 
 	// Restart makes [Election.Lead] campaign again when its function has returned, so that only its
-	// context, the node or a panic ends it. Set it for long-running work: otherwise a short fault of
-	// a database ends every candidate in turn. Candidates may differ in it. Campaign and Try ignore
-	// it, and so do jobs, which have Attempts.
+	// context, the node or a panic ends it. Set it for long-running work: otherwise a short fault
+	// of a database ends every candidate in turn. Candidates may differ in it. Campaign and Try
+	// ignore it, and so do jobs, which have Attempts.
 	//
 	// Lead logs and stores the function's error as without Restart, and resigns, so that a healthy
 	// candidate can take over. It then waits, and is not a candidate meanwhile. The delay doubles
-	// from about 100 ms to about 10 s, and starts over if the next result takes longer than 10 s. It
-	// is at least a second if other candidates were waiting. A nil result is followed by the same
-	// steps, but is no failure, except as Service says.
+	// from about 100 ms to about 10 s, and starts over if the next result takes longer than 10 s.
+	// It is at least a second if other candidates were waiting. A nil result is followed by the
+	// same steps, but is no failure, except as Service says.
 	//
 	// Lead still returns if this node may not lead, with an error that wraps [fabric.ErrPassive],
 	// [fabric.ErrNotCandidate] or, before its first term, [fabric.ErrPermission].

@@ -52,7 +52,8 @@ func (p *StreamPublisher) validate(ctx context.Context, m *nats.Msg) error {
 	return p.refreshSubjects(s, m.Subject)
 }
 
-// refreshSubjects notes the subjects of s, which has just been read, and checks subject against them.
+// refreshSubjects notes the subjects of s, which has just been read, and checks subject against
+// them.
 func (p *StreamPublisher) refreshSubjects(s jetstream.Stream, subject string) error {
 	subjects := s.CachedInfo().Config.Subjects
 	p.mu.Lock()
