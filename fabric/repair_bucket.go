@@ -2,38 +2,41 @@ package fabric
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
-// RaiseTokens makes all fencing tokens that the fabric issues from now on higher than minToken. It
-// is for a restore from a backup that no process has survived, after which tokens would repeat. It
-// returns the highest token that the restored bucket can have issued before the call.
+// RaiseTokens makes all fencing tokens that the fabric issues from now on higher than minToken, and
+// keeps everything that is stored. It is for a bucket that was restored from a backup, or that
+// something else has created. The current Unix time in microseconds is above all earlier tokens. It
+// returns the highest token that the bucket can have issued before the call.
 //
-// Start the fabric's processes only after RaiseTokens has succeeded, because after an error they
-// may get lower tokens. The call is idempotent, and a retry continues where the last one ended.
+// Running processes lose their terms, shares and locks, and rejoin afterwards. Until RaiseTokens
+// has succeeded, a process that starts may get lower tokens. The call is idempotent. If it is
+// interrupted, nothing is lost, but the fabric may be unavailable until another call has finished
+// the work.
 //
-// RaiseTokens makes one write for each token that it skips, and then keeps the bucket closed for the
-// fabric's longest lease, which ends all terms, shares and locks. It returns a [*ConfigError] if it
-// would have to skip more than ten million. With dry, it only checks that.
+// Up to ten million tokens are skipped with one write each, and the bucket then stays closed for
+// the fabric's longest lease. For a larger gap, RaiseTokens moves the records to a new bucket,
+// which takes about two such leases. With dry, it changes nothing.
 //
-// RaiseTokens connects as Join would with cfg. The user needs the permissions of [RoleAdmin].
+// RaiseTokens connects as Join would with cfg. The user needs the permissions of [RoleAdmin]. For a
+// move, it must also be allowed to delete the bucket's stream, and to create, read and delete the
+// stream fab_CLUSTER_ENV_move, which no printed permission includes.
 //
 // This is an administration function, which "fabric-node fabric repair --min-token" also offers.
 func RaiseTokens(ctx context.Context, cfg Config, minToken uint64, dry bool) (highest uint64, err error) {
+	if minToken > kv.MaxRaisedRevision {
+		return 0, &ConfigError{"MinToken", fmt.Sprintf("%d is above the limit of %d: check that the token is from this fabric", minToken, uint64(kv.MaxRaisedRevision))}
+	}
+
 	cfg.Lease = MinLease // a longer one would raise the fabric's longest lease
 	err = withAdminConn(ctx, cfg, "raise the fencing tokens of", nil, func(a adminConn) (err error) {
 		if a.cfg.Role < RoleAdmin {
 			return &ConfigError{"Role", "only an admin may raise the tokens"}
 		}
-
 		highest, err = a.bucket.RaiseRevision(ctx, minToken, dry)
-		if gap, ok := errors.AsType[*kv.RevisionGapError](err); ok {
-			return &ConfigError{"MinToken", gap.Error() + ": check that the token is from this fabric; if it is, restore a newer backup, " +
-				"or delete the bucket with all its records, because the tokens of a new one start at the Unix time in microseconds"}
-		}
 		return err
 	})
 	return highest, err

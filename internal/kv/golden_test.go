@@ -24,6 +24,24 @@ func TestAmendedOpenRecord(t *testing.T) {
 	}
 }
 
+// Status of any later release must read a member's report, and its repair must finish an
+// interrupted move.
+func TestGoldenTokenRecords(t *testing.T) {
+	g := natstest.OpenGolden(t, "level6/tokens.txt")
+	const rev = 1<<53 + 1 // a float64 would round it
+	gap := tokenGapRecord{Key: bucketkey.TokenGap("a"), Seen: rev}
+	if got := seenRevision(Entry{Key: gap.Key, Value: g.JSON("gap", natstest.Must(json.Marshal(gap))(t))}); got != rev {
+		t.Errorf("the gap is read as %d, want %d", got, uint64(rev))
+	}
+
+	want := natstest.Must(json.Marshal(moveState{Owner: "o1", FirstRev: rev, Config: rawSettings{"first_seq": uint64(rev)}, Cluster: "east"}))(t)
+	var state moveState
+	natstest.Check(t, json.Unmarshal(g.JSON("move", want), &state))
+	if got := natstest.Must(json.Marshal(state))(t); string(got) != string(want) {
+		t.Errorf("the state is written again as %s, want %s", got, want)
+	}
+}
+
 // TestGoldenBucketSettings checks that releases agree on the settings of the bucket and the record that opens it.
 func TestGoldenBucketSettings(t *testing.T) {
 	g := natstest.OpenGolden(t, "level1/bucket.txt")

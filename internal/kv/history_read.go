@@ -30,6 +30,8 @@ type Past struct {
 	// Delayed is set if the history copied the record late. Stored is then the writer's estimate.
 	// Searches by time use the time of the copy, so they find such a record after its Stored.
 	Delayed bool
+	// Moved is set if the record is only the copy of an earlier one, which a move has made.
+	Moved bool
 
 	pagesHeader string // names the pages of the record, if it has any
 }
@@ -237,6 +239,7 @@ func (h *History) parsePast(m *nats.Msg) (p Past) {
 	if source := strings.Fields(lastValue(m.Header, "Nats-Stream-Source")); len(source) > 1 {
 		p.Rev, _ = strconv.ParseUint(source[1], 10, 64)
 	}
+	p.Moved = m.Header[headerMoved] != nil
 	if !isDeleteMarker(m.Header) {
 		p.Value, p.pagesHeader = m.Data, m.Header.Get(headerPages)
 	}

@@ -23,11 +23,10 @@ func (b *Bucket) Repair(ctx context.Context, replicas int, dry bool) ([]*ConfigE
 	if err := b.checkServer(ctx); err != nil {
 		return nil, err
 	}
-	info, err := b.info(ctx)
+	info, found, err := b.Inspect(ctx)
 	if err != nil {
 		return nil, err
 	}
-	found := b.differences(info.Config)
 	if replicas != 0 && info.Config.Replicas != replicas {
 		found = append(found, &ConfigError{b.cfg.Name, "num_replicas", replicas, info.Config.Replicas})
 	}
@@ -63,39 +62,33 @@ func (b *Bucket) ReadMaxLease(ctx context.Context) (time.Duration, error) {
 	return r.lease(), nil
 }
 
-// updateSettings sends the existing configuration with the setting of cfg in each field that differs. It
-// edits the JSON, so that settings unknown to this release are kept.
+// updateSettings sends the existing configuration with the setting of cfg in each field that
+// differs.
 func (b *Bucket) updateSettings(ctx context.Context, cfg jetstream.StreamConfig, found []*ConfigError) error {
-	var have struct {
-		Config map[string]json.RawMessage `json:"config"`
-	}
-	if err := b.callAPI(ctx, verbInfo+b.stream(), "", &have); err != nil {
-		return fmt.Errorf("bucket %s: %w", b.cfg.Name, err)
+	have, err := b.readSettings(ctx)
+	if err != nil {
+		return err
 	}
 	want, err := json.Marshal(cfg)
 	if err != nil {
 		return err
 	}
-	var set map[string]json.RawMessage
+	var set rawSettings
 	if err := json.Unmarshal(want, &set); err != nil {
 		return err
 	}
 	for _, c := range found {
 		if value, ok := set[c.Field]; ok {
-			have.Config[c.Field] = value
+			have[c.Field] = value
 		} else {
-			delete(have.Config, c.Field) // an absent setting is off
+			delete(have, c.Field) // an absent setting is off
 		}
 	}
-	req, err := json.Marshal(have.Config)
+	got, err := b.sendSettings(ctx, verbUpdate, have)
 	if err != nil {
 		return err
 	}
-	var answer jetstream.StreamInfo
-	if err := b.callAPI(ctx, verbUpdate+b.stream(), string(req), &answer); err != nil {
-		return fmt.Errorf("update bucket %s: %w", b.cfg.Name, err)
-	}
-	return b.checkSettings(answer.Config)
+	return b.checkSettings(got)
 }
 
 // awaitReplicas waits until every replica has caught up with the leader.

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -96,7 +97,8 @@ func TestMigrateAdvisesRepairingEachFabric(t *testing.T) {
 
 	warnAboutMemberStore(a, t.TempDir(), []string{"KV_fab_shop_production", "KV_fab_crm_test", "KV_settings", "ORDERS", "fab_shop_production_mail"})
 	for _, fabric := range []string{"-k shop -e production", "-k crm -e test"} {
-		if want := "fabric-node fabric repair --min-token N " + fabric + " --context client.json"; !strings.Contains(log.String(), want) {
+		want := regexp.MustCompile(`fabric-node fabric repair --min-token \d{16} ` + fabric + " --context client.json")
+		if !want.MatchString(log.String()) {
 			t.Errorf("the log lacks %q:\n%s", want, &log)
 		}
 	}
