@@ -40,9 +40,11 @@ func TestForeignRecord(t *testing.T) {
 // A record that a person removes ends the term of a leader that lives, before another leads. The same
 // holds if garbage has overwritten the leader's record.
 func TestRemovedRecordEndsTheTerm(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		ta := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
+	withOneAndManyElections(t, func(t *testing.T, s *natstest.Server, load electionLoad) {
+		a, link := joinLink(t, s, "a")
+		ta := campaign(t, electionWithGrace(t, a, 0))
 		eb := electionWithGrace(t, join(t, s, "b"), 0)
+		load(a, link)
 		write := func(m *nats.Msg) {
 			m.Subject = "$KV.fab_c_production.c.e.x"
 			if ack, err := s.Connect().RequestMsg(m, time.Second); err != nil || strings.Contains(string(ack.Data), "error") {
@@ -69,10 +71,11 @@ func TestRemovedRecordEndsTheTerm(t *testing.T) {
 
 // The leader's connection breaks, and a person removes the record before the leader is connected again.
 func TestRecordIsRemovedDuringAnOutage(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+	withOneAndManyElections(t, func(t *testing.T, s *natstest.Server, load electionLoad) {
 		a, link := joinLink(t, s, "a")
 		ta := campaign(t, electionWithGrace(t, a, 0))
 		eb := electionWithGrace(t, join(t, s, "b"), 0)
+		load(a, link)
 		link.Kill()
 		link.Cut()
 		natstest.Remove(t, s.Connect(), "$KV.fab_c_production.c.e.x")

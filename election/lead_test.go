@@ -411,14 +411,17 @@ func TestOutageLongerThanTheLease(t *testing.T) {
 }
 
 func TestVanishedBucket(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, b := join(t, s, "a"), join(t, s, "b")
-		ea, eb := electionWithGrace(t, a, 0), electionWithGrace(t, b, 0)
+	withOneAndManyElections(t, func(t *testing.T, s *natstest.Server, load electionLoad) {
+		a, link := joinLink(t, s, "a")
+		ea, eb := electionWithGrace(t, a, 0), electionWithGrace(t, join(t, s, "b"), 0)
 		ta := campaign(t, ea)
 		next := campaignInBackground(t, eb)
 		token := ta.Token()
-		for range 3 {
+		for round := range 3 {
 			time.Sleep(time.Minute)
+			if round == 0 {
+				load(a, link)
+			}
 			deleteBucket(t, s)
 			began := time.Now()
 			<-ta.Context().Done()

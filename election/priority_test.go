@@ -35,24 +35,27 @@ func TestPriorityWinsFromADistance(t *testing.T) {
 			campaignInBackground(t, electionWithPriority(t, join(t, s.server, "late"), 99, false))
 		},
 	} {
-		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
-			spare := electionWithPriority(t, join(t, s, "spare"), 0, false)
-			node, link := joinLink(t, s, "leader")
-			term := campaign(t, electionWithPriority(t, node, 0, false))
-			distant := s.Link()
-			distant.Delay(200 * time.Millisecond)
-			preferred := join(t, s, "preferred", func(c *fabric.Config) {
-				c.NATS = []nats.Option{nats.InProcessServer(distant)}
-			})
-			campaignInBackground(t, spare)
-			campaignInBackground(t, electionWithPriority(t, preferred, 100, false))
-			time.Sleep(2 * time.Second)
+		t.Run(name, func(t *testing.T) {
+			withOneAndManyElections(t, func(t *testing.T, s *natstest.Server, load electionLoad) {
+				spare := electionWithPriority(t, join(t, s, "spare"), 0, false)
+				node, link := joinLink(t, s, "leader")
+				term := campaign(t, electionWithPriority(t, node, 0, false))
+				distant := s.Link()
+				preferred := join(t, s, "preferred", func(c *fabric.Config) {
+					c.NATS = []nats.Option{nats.InProcessServer(distant)}
+				})
+				load(preferred, distant)
+				distant.Delay(200 * time.Millisecond)
+				campaignInBackground(t, spare)
+				campaignInBackground(t, electionWithPriority(t, preferred, 100, false))
+				time.Sleep(2 * time.Second)
 
-			endTerm(t, succession{s, node, link, term})
-			time.Sleep(2 * ttl)
-			if got, err := spare.Leader(t.Context()); got.PID != "preferred" {
-				t.Errorf("the next leader is %q (%v), want preferred", got.PID, err)
-			}
+				endTerm(t, succession{s, node, link, term})
+				time.Sleep(2 * ttl)
+				if got, err := spare.Leader(t.Context()); got.PID != "preferred" {
+					t.Errorf("the next leader is %q (%v), want preferred", got.PID, err)
+				}
+			})
 		})
 	}
 }

@@ -192,3 +192,49 @@ func TestSinglesAfterAReconnect(t *testing.T) {
 		}
 	})
 }
+
+// After most keys have changed, a resync reads the changes one by one, which takes many seconds.
+func TestSinglesAreReadDuringALongResync(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const keys, roundTrip = 200, 100 * time.Millisecond
+		a, conn, _ := opened(t, s)
+		b, _, link := opened(t, s)
+		watchRecord := func(key string) *watchReplica {
+			w := natstest.Must(b.WatchRecord(t.Context(), key))(t)
+			t.Cleanup(w.Close)
+			return &watchReplica{t: t, w: w, known: map[string]string{}}
+		}
+		all := &singleKeyWatches{t: t, a: a, revs: make([]uint64, keys)}
+		for i := range keys {
+			all.watches = append(all.watches, watchRecord(all.key(i)))
+		}
+		time.Sleep(3 * maxRereadInterval)
+		for i := range keys - 1 {
+			all.put(i, "x")
+		}
+		link.Delay(roundTrip)
+		time.Sleep(maxRereadInterval + 5*roundTrip) // the resync has now read the first keys
+
+		all.put(0, "changed")
+		all.await(0, 3*roundTrip, "changed")
+		natstest.Remove(t, conn, "$KV.fab_test_production."+all.key(1))
+		all.await(1, 3*roundTrip, "")
+		put(t, a, "k.new", "x", 0)
+		added := watchRecord("k.new")
+		added.await(3*roundTrip, map[string]string{"k.new": "x"})
+
+		// This key is deleted while it has no watch, so its next watch knows no earlier record.
+		all.watches[2].w.Close()
+		natstest.Remove(t, conn, "$KV.fab_test_production."+all.key(2))
+		all.watches[2] = watchRecord(all.key(2))
+		all.await(2, 3*roundTrip, "")
+
+		// What the resync has read earlier must not replace any of that.
+		for end := time.Now().Add(keys * roundTrip); time.Now().Before(end) && !t.Failed(); time.Sleep(roundTrip) {
+			all.await(0, 0, "changed")
+			all.await(1, 0, "")
+			all.await(2, 0, "")
+			added.await(0, map[string]string{"k.new": "x"})
+		}
+	})
+}
