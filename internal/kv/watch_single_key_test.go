@@ -193,23 +193,25 @@ func TestSinglesAfterAReconnect(t *testing.T) {
 	})
 }
 
+func watchRecord(t *testing.T, b *kv.Bucket, key string) *watchReplica {
+	t.Helper()
+	w := natstest.Must(b.WatchRecord(t.Context(), key))(t)
+	t.Cleanup(w.Close)
+	return &watchReplica{t: t, w: w, known: map[string]string{}}
+}
+
 // After most keys have changed, a resync reads the changes one by one, which takes many seconds.
 func TestSinglesAreReadDuringALongResync(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const keys, roundTrip = 200, 100 * time.Millisecond
 		a, conn, _ := opened(t, s)
 		b, _, link := opened(t, s)
-		watchRecord := func(key string) *watchReplica {
-			w := natstest.Must(b.WatchRecord(t.Context(), key))(t)
-			t.Cleanup(w.Close)
-			return &watchReplica{t: t, w: w, known: map[string]string{}}
-		}
 		all := &singleKeyWatches{t: t, a: a, revs: make([]uint64, keys)}
 		for i := range keys {
-			all.watches = append(all.watches, watchRecord(all.key(i)))
+			all.watches = append(all.watches, watchRecord(t, b, all.key(i)))
 		}
 		time.Sleep(3 * maxRereadInterval)
-		for i := range keys - 1 {
+		for i := range keys - 10 {
 			all.put(i, "x")
 		}
 		link.Delay(roundTrip)
@@ -220,21 +222,43 @@ func TestSinglesAreReadDuringALongResync(t *testing.T) {
 		natstest.Remove(t, conn, "$KV.fab_test_production."+all.key(1))
 		all.await(1, 3*roundTrip, "")
 		put(t, a, "k.new", "x", 0)
-		added := watchRecord("k.new")
+		added := watchRecord(t, b, "k.new")
 		added.await(3*roundTrip, map[string]string{"k.new": "x"})
-
-		// This key is deleted while it has no watch, so its next watch knows no earlier record.
-		all.watches[2].w.Close()
-		natstest.Remove(t, conn, "$KV.fab_test_production."+all.key(2))
-		all.watches[2] = watchRecord(all.key(2))
-		all.await(2, 3*roundTrip, "")
 
 		// What the resync has read earlier must not replace any of that.
 		for end := time.Now().Add(keys * roundTrip); time.Now().Before(end) && !t.Failed(); time.Sleep(roundTrip) {
 			all.await(0, 0, "changed")
 			all.await(1, 0, "")
-			all.await(2, 0, "")
 			added.await(0, map[string]string{"k.new": "x"})
+		}
+	})
+}
+
+// A resync reads keys, which are then deleted and get new watches before it ends. Those watches
+// have never known the records, and must not get them from the resync.
+func TestResyncDoesNotBringBackADeletedRecord(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const keys, deleted, roundTrip = 320, 30, 100 * time.Millisecond
+		a, conn, _ := opened(t, s)
+		b, _, link := opened(t, s)
+		all := &singleKeyWatches{t: t, a: a, revs: make([]uint64, keys)}
+		for i := range keys {
+			all.put(i, "x")
+			all.watches = append(all.watches, watchRecord(t, b, all.key(i)))
+			all.await(i, time.Second, "x")
+		}
+
+		link.Delay(roundTrip)
+		b.ResyncWatches()
+		time.Sleep(5 * roundTrip) // half of the keys have been read, in random order
+		for i := range deleted {
+			all.watches[i].w.Close()
+			natstest.Remove(t, conn, "$KV.fab_test_production."+all.key(i))
+			all.watches[i] = watchRecord(t, b, all.key(i))
+		}
+		time.Sleep(10 * roundTrip)
+		for i := range deleted {
+			all.await(i, 0, "")
 		}
 	})
 }
