@@ -57,3 +57,36 @@ func TestDeadlineDuringABriefRefusal(t *testing.T) {
 		})
 	}
 }
+
+// The servers that the placement of a lost bucket names may be lost too.
+func TestLostBucketIsRecreatedWithoutItsServers(t *testing.T) {
+	for _, refusal := range []string{"no suitable peers for placement, peer offline", "no suitable peers for placement"} {
+		natstest.RunBubble(t, refusal, func(t *testing.T, s *natstest.Server) {
+			nc := s.Connect()
+			js := natstest.JetStream(t, nc)
+			open(t, newHandle(t, nc))
+			b := newHandle(t, nc, autoReplicas)
+			info, _, err := b.Inspect(t.Context())
+			natstest.Check(t, err)
+			info.Config.Placement = &jetstream.Placement{Tags: []string{"east"}}
+			natstest.UpdateStream(t, js, info.Config)
+			open(t, b)
+			natstest.DeleteStream(t, js, info.Config.Name)
+
+			var placed, unplaced atomic.Int32
+			s.Intercept("$JS.API.STREAM.CREATE.>", func(request []byte) []byte {
+				var cfg jetstream.StreamConfig
+				if json.Unmarshal(request, &cfg) == nil && cfg.Placement == nil {
+					unplaced.Add(1)
+				} else {
+					placed.Add(1)
+				}
+				return []byte(`{"error":{"code":400,"err_code":10005,"description":"` + refusal + `"}}`)
+			})
+			b.Open(natstest.Within(t, time.Minute))
+			if placed.Load() == 0 || unplaced.Load() == 0 {
+				t.Errorf("%d requests have the placement and %d have none, want both kinds", placed.Load(), unplaced.Load())
+			}
+		})
+	}
+}
