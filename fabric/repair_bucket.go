@@ -28,7 +28,7 @@ import (
 // This is an administration function, which "fabric-node fabric repair --min-token" also offers.
 func RaiseTokens(ctx context.Context, cfg Config, minToken uint64, dry bool) (highest uint64, err error) {
 	if minToken > kv.MaxRaisedRevision {
-		return 0, &ConfigError{"MinToken", fmt.Sprintf("%d is above the limit of %d: check that the token is from this fabric", minToken, uint64(kv.MaxRaisedRevision))}
+		return 0, &ConfigError{"MinToken", fmt.Sprintf("%d is above the limit of %d: check that it is a token of this fabric, or a time in microseconds", minToken, uint64(kv.MaxRaisedRevision))}
 	}
 
 	cfg.Lease = MinLease // a longer one would raise the fabric's longest lease

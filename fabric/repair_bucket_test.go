@@ -2,7 +2,6 @@ package fabric_test
 
 import (
 	"errors"
-	"math"
 	"testing"
 	"time"
 
@@ -27,8 +26,8 @@ func TestRaiseTokens(t *testing.T) {
 
 		early := lead(join(t, s, "a", func(c *fabric.Config) { c.Lease = lease }))
 		minToken := early.Token() + 1500
-		if _, err := fabric.RaiseTokens(t.Context(), cfg, math.MaxUint64, false); !errors.Is(err, fabric.ErrConfig) {
-			t.Errorf("with a token out of reach: %v, want ErrConfig", err)
+		if _, err := fabric.RaiseTokens(t.Context(), cfg, uint64(time.Now().AddDate(30, 0, 0).UnixNano()), false); !errors.Is(err, fabric.ErrConfig) {
+			t.Errorf("with a time in nanoseconds: %v, want ErrConfig", err)
 		}
 		natstest.Must(fabric.RaiseTokens(t.Context(), cfg, minToken, true))(t)
 		if !early.Valid() {

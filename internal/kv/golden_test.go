@@ -34,7 +34,7 @@ func TestGoldenTokenRecords(t *testing.T) {
 		t.Errorf("the gap is read as %d, want %d", got, uint64(rev))
 	}
 
-	want := natstest.Must(json.Marshal(moveState{Owner: "o1", FirstRev: rev, Config: rawSettings{"first_seq": uint64(rev)}, Cluster: "east"}))(t)
+	want := natstest.Must(json.Marshal(moveState{Owner: "o1", FirstRev: rev, Config: rawSettings{"first_seq": uint64(rev)}, Placement: &jetstream.Placement{Cluster: "east"}}))(t)
 	var state moveState
 	natstest.Check(t, json.Unmarshal(g.JSON("move", want), &state))
 	if got := natstest.Must(json.Marshal(state))(t); string(got) != string(want) {

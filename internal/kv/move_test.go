@@ -145,7 +145,7 @@ var effectPattern = regexp.MustCompile(`PUB (\$KV\.|\$JS\.API\.STREAM\.(CREATE|U
 func atStep(step int, f func()) func([]byte) {
 	var steps atomic.Int64
 	return func(written []byte) {
-		if effectPattern.Match(written) && steps.Add(1) == int64(step) {
+		if effectPattern.Match(written) && !bytes.Contains(written, []byte("permission probe")) && steps.Add(1) == int64(step) {
 			f()
 		}
 	}
@@ -333,4 +333,31 @@ func TestMoveWithoutRoomLeavesTheBucketUsable(t *testing.T) {
 		open(t, b)
 		f.checkRecords(t, b)
 	})
+}
+
+// A move that is denied a later step would leave the fabric locked.
+func TestMoveWithoutAPermissionChangesNothing(t *testing.T) {
+	for _, request := range []string{"DELETE.KV_%s", "CREATE.KV_%s", "DELETE.%s_move", "MSG.GET.%s_move"} {
+		natstest.RunBubble(t, request, func(t *testing.T, s *natstest.Server) {
+			f := newMovedFabric(t, s.Connect(), "f", 1)
+			denied := "$JS.API.STREAM." + fmt.Sprintf(request, f.name)
+			s.Intercept(denied, func([]byte) []byte { return nil })
+			b := f.handle(t, f.nc, func(cfg *kv.Config) {
+				cfg.Denied = func(subject string) error {
+					if subject != denied {
+						return nil
+					}
+					return &kv.PermissionError{Op: "publish", Subject: subject}
+				}
+			})
+
+			for _, dry := range []bool{true, false} {
+				if _, err := b.RaiseRevision(within(t, moveTimeout), f.minRev, dry); !errors.Is(err, kv.ErrPermission) {
+					t.Errorf("RaiseRevision with dry %v = %v, want ErrPermission", dry, err)
+				}
+			}
+			natstest.Check(t, b.Open(within(t, time.Minute)))
+			f.checkRecords(t, b)
+		})
+	}
 }
