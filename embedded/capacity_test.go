@@ -30,6 +30,7 @@ func TestStorageLimit(t *testing.T) {
 		{"a new member with very little", diskUsage{member: true, free: 40 * mib, size: 100 * gib}, 20 * mib},
 		{"a member with reservations", diskUsage{member: true, free: 200 * mib, size: 100 * gib, reserved: 5 * gib}, 5*gib + 64*mib},
 		{"a member's full disk", diskUsage{member: true, size: 100 * gib, stored: gib}, gib + 16*mib},
+		{"an encrypted member", diskUsage{member: true, reservesMore: true, free: 500 * mib, size: 20 * gib}, spareStorage},
 	} {
 		if got := tt.usage.storageLimit(); got != tt.want {
 			t.Errorf("%s: storageLimit of %+v = %d, want %d", tt.name, tt.usage, got, tt.want)
