@@ -13,6 +13,7 @@ type proc struct {
 	startTime          int64 // in clock ticks since boot
 	busy               bool  // it is runnable, or waits for the disk
 	paused             bool  // a signal has stopped it
+	handlesTTIN        bool  // it ignores or catches SIGTTIN
 	exiting            bool  // it has begun to exit, and may have lost its environment
 	zombie             bool  // it has exited, and is not reaped yet
 }
