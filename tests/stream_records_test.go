@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -66,6 +67,15 @@ func TestOwnRecordsReachNoHandler(t *testing.T) {
 			}
 			if lag := natstest.Must(consume.ReadLag(t.Context(), c.a, cfg))(t); lag.Behind != 0 {
 				t.Errorf("got the lag %+v, want none", lag)
+			}
+
+			// A member of 0.9.0 can be stuck on a record, so the request to skip one is not refused.
+			if !tt.unmarked && !tt.partitioned {
+				fence := natstest.Must(out.GetLastMsgForSubject(t.Context(), "out.fence"))(t)
+				err := consume.SkipMessage(natstest.Within(t, time.Second), c.a, cfg, fence.Sequence)
+				if err != nil && strings.Contains(err.Error(), "excludes subject") {
+					t.Errorf("SkipMessage of the fence = %v, want that it belongs to a partition", err)
+				}
 			}
 		})
 	}
