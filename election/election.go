@@ -161,8 +161,9 @@ func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 // If f returns while the term holds or is suspended (Config.HoldOnSuspend), or if f has ended the term
 // itself, Lead resigns and returns f's error. If the term was lost or another process requested it, Lead
 // waits for f, logs its error, and campaigns again. An error that f returns before its context is canceled
-// is logged and stored as the term's failure: see [Term.Fail]. This node is no longer a candidate once Lead
-// has returned. With Config.Restart, no result of f ends Lead: it campaigns again after a backoff.
+// is logged and stored as the term's failure: see [Term.Fail]. This node is no longer a candidate
+// once Lead has returned. With Config.Restart, no result of f ends Lead: it campaigns again after a
+// backoff.
 //
 // If f fails during a suspension, Lead first waits up to a lease to learn whether the term was
 // lost, because a later leader may be the cause.

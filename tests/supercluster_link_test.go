@@ -106,7 +106,7 @@ func (f *linkedFabric) join(pid fabric.PID, side int) *fabric.Node {
 	return n
 }
 
-// crash disconnects n for good.
+// crash disconnects n permanently.
 func (f *linkedFabric) crash(n *fabric.Node) {
 	f.paths[n].Sever()
 	canceled, cancel := context.WithCancel(f.t.Context())

@@ -9,7 +9,8 @@ import (
 )
 
 // createBesideBucket creates a stream with as many replicas as the fabric's bucket has, and in the
-// same place. If the bucket cannot be read, [Config].Replicas applies, and JetStream chooses the place.
+// same place. If the bucket cannot be read, [Config].Replicas applies, and JetStream chooses the
+// place.
 func (s *Store) createBesideBucket(ctx context.Context, cfg jetstream.StreamConfig) (jetstream.Stream, error) {
 	read, cancel := context.WithTimeout(ctx, requestTimeout/2) // a missing permission causes a timeout
 	defer cancel()
@@ -29,8 +30,8 @@ func (s *Store) createBesideBucket(ctx context.Context, cfg jetstream.StreamConf
 	return st, err
 }
 
-// removeOwnPlacement removes the placement of a stream that was created with cfg beside model, unless
-// the operator has set it. A failure is only logged, because the stream works either way.
+// removeOwnPlacement removes the placement of a stream that was created with cfg beside model,
+// unless the operator has set it. A failure is only logged, because the stream works either way.
 func (s *Store) removeOwnPlacement(ctx context.Context, cfg jetstream.StreamConfig, model *jetstream.StreamInfo) {
 	if cfg.Placement == nil || model.Config.Placement != nil {
 		return

@@ -18,7 +18,8 @@ type Setup struct {
 	// Proxied routes the traffic between members through proxies. See [Cluster.Route].
 	Proxied bool
 	// Regions makes a supercluster: it has the number of members of each NATS cluster. Members are
-	// numbered region by region. Gateways join the regions, through proxies: see [Cluster.Gateways].
+	// numbered region by region. Gateways join the regions, through proxies: see
+	// [Cluster.Gateways].
 	Regions []int
 	// GatewayDelay is how long bytes take from one region to another.
 	GatewayDelay time.Duration
