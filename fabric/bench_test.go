@@ -75,9 +75,7 @@ func (l *benchLink) close() {
 	l.rx.Close()
 }
 
-func (l *benchLink) raw(b *testing.B, n int, data []byte) { l.rawReply(b, n, "", data) }
-
-// rawReply is raw of several, with a reply subject, as the fabric's messages have one.
+// rawReply publishes with plain nats.go, and with a reply subject, as the fabric does.
 func (l *benchLink) rawReply(b *testing.B, n int, reply string, datas ...[]byte) {
 	l.want.Add(int64(n * len(datas)))
 	for range n {
