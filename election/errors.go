@@ -121,7 +121,8 @@ func (e *PausedError) Unwrap() error { return ErrPaused }
 // the node has led, a permission error is taken to be temporary.
 func mayNotLead(err error, led bool) bool {
 	is := func(target error) bool { return errors.Is(err, target) }
-	return is(fabric.ErrPassive) || is(fabric.ErrNotCandidate) || is(fabric.ErrClosed) || !led && is(fabric.ErrPermission)
+	neverPermitted := !led && is(fabric.ErrPermission)
+	return is(fabric.ErrPassive) || is(fabric.ErrNotCandidate) || is(fabric.ErrClosed) || neverPermitted
 }
 
 // publicError converts an internal error to the public one, and adds the election's name.

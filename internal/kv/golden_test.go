@@ -29,9 +29,9 @@ func TestAmendedOpenRecord(t *testing.T) {
 func TestGoldenTokenRecords(t *testing.T) {
 	g := natstest.OpenGolden(t, "level6/tokens.txt")
 	const rev = 1<<53 + 1 // a float64 would round it
-	gap := tokenGapRecord{Key: bucketkey.TokenGap("a"), Seen: rev}
-	if got := seenRevision(Entry{Key: gap.Key, Value: g.JSON("gap", natstest.Must(json.Marshal(gap))(t))}); got != rev {
-		t.Errorf("the gap is read as %d, want %d", got, uint64(rev))
+	gap := tokenGapRecord{Key: bucketkey.TokenGap("a"), Seen: MaxRaisedRevision}
+	if got := seenRevision(Entry{Key: gap.Key, Value: g.JSON("gap", natstest.Must(json.Marshal(gap))(t))}); got != gap.Seen {
+		t.Errorf("the gap is read as %d, want %d", got, gap.Seen)
 	}
 
 	want := natstest.Must(json.Marshal(moveState{Owner: "o1", FirstRev: rev, Config: rawSettings{"first_seq": uint64(rev)}, Placement: &jetstream.Placement{Cluster: "east"}}))(t)
