@@ -85,3 +85,29 @@ func TestMembersWarnOfASecondBucket(t *testing.T) {
 		natstest.AwaitWithin(t, 2*time.Minute, "the warning", warned)
 	})
 }
+
+// A request can cross a gateway before the subscription for its replies, which are then dropped.
+func TestJoinFindsASecondBucketAfterALostReply(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const subscriptionDelay = 200 * time.Millisecond
+		nc := s.Connect()
+		firstAsked := map[string]time.Time{} // by nonce
+		natstest.Subscribe(t, nc, "fab.c.production.x._.a.bucket", func(m *nats.Msg) {
+			nonce := string(m.Data)
+			if firstAsked[nonce].IsZero() {
+				firstAsked[nonce] = time.Now()
+			}
+			if time.Since(firstAsked[nonce]) >= subscriptionDelay {
+				_ = nc.Publish("fab.c.production.x.a.far.bucket", []byte(`{"nonce":"`+nonce+`","created":"1999-01-01T00:00:00Z"}`))
+			}
+		})
+
+		n, err := fabric.Join(within(t, time.Minute), fabric.Config{Cluster: "c", PID: "a", NATS: s.Link().Options()})
+		if err == nil {
+			leave(t, n)
+		}
+		if !errors.Is(err, fabric.ErrSecondBucket) {
+			t.Errorf("Join = %v, want ErrSecondBucket", err)
+		}
+	})
+}

@@ -29,6 +29,11 @@ import (
 // replyTimeout is how long a check waits for replies. It is not used up if no member is connected.
 const replyTimeout = time.Second
 
+// repeatDelay is how long a check waits before it sends its request once more. The request and the
+// subscription for its replies cross a gateway over different connections, so the first replies may
+// find no subscriber.
+const repeatDelay = replyTimeout / 4
+
 // maxNonce limits the bytes of a request that a member copies into its reply.
 const maxNonce = 32
 
@@ -112,19 +117,23 @@ func (c Checker) check(ctx context.Context, joining bool) error {
 	return second
 }
 
-// findDifference sends one request, and returns the difference with the oldest bucket, or nil. If joining is set,
-// it returns nil at the first reply that names the bucket of this process.
+// findDifference asks the members, and returns the difference with the oldest bucket, or nil. If
+// joining is set, it returns nil at the first reply that names the bucket of this process.
 func (c Checker) findDifference(ctx context.Context, joining bool) (found *kv.SecondBucketError, err error) {
 	me, nonce := c.Subjects.Me, nuid.Next()
+	// Only the server uses the reply subject, to report that nobody subscribes.
+	ask := func() error { return c.Conn.PublishRequest(c.Request(), c.subject(me, me), []byte(nonce)) }
 	replies, err := c.Conn.SubscribeSync(c.subject(me, "*"))
 	if err == nil {
 		defer replies.Unsubscribe() // fails on a closed connection only
-		// Only the server uses the reply subject, to report that nobody subscribes.
-		err = c.Conn.PublishRequest(c.Request(), c.subject(me, me), []byte(nonce))
+		err = ask()
 	}
 	if err != nil {
 		return nil, fmt.Errorf("ask the members for their bucket: %w", err)
 	}
+	repeat := time.AfterFunc(repeatDelay, func() { _ = ask() }) // a failure is like a lost reply
+	defer repeat.Stop()
+
 	wait, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	var ownMember string // a member that uses the bucket of this process
