@@ -48,7 +48,6 @@ type nemesisMemberConfig struct {
 
 	Consume  json.RawMessage `json:",omitempty"` // a consume.Config; without it the member consumes no stream
 	LogLevel slog.Level      // of package consume
-	Remote   bool            // the member is in another region than the bucket
 }
 
 // A nemesisRecord is one thing that a member saw or did. Its times are from sharedClock.

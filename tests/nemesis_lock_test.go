@@ -51,11 +51,6 @@ func (m *nemesisProcess) runLocks(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for name, l := range nemesisLocks {
-		// A distant contender that gives up needs seconds to withdraw from a busy lock, and may get a
-		// slot meanwhile. That is longer than anybody waits for a lock without patient contenders.
-		if m.cfg.Remote && l.patient == 0 {
-			continue
-		}
 		locker := must(lock.New(m.node, lock.Config{Limit: l.limit}))
 		for i := range l.patient + l.impatient {
 			wg.Go(func() {
