@@ -361,3 +361,24 @@ func TestMoveWithoutAPermissionChangesNothing(t *testing.T) {
 		})
 	}
 }
+
+// The new bucket has the limits of the old one. If it refused a copy, no move could finish.
+func TestMoveOfRecordsAtTheLimits(t *testing.T) {
+	const bucketBytes, spareBytes = 8 << 10, 400
+
+	natstest.RunBubble(t, "a nearly full bucket", func(t *testing.T, s *natstest.Server) {
+		b, nc, _ := opened(t, s, func(cfg *kv.Config) { cfg.Bytes = bucketBytes })
+		var last uint64
+		for i := 0; natstest.Stream(t, natstest.JetStream(t, nc), stream).CachedInfo().State.Bytes < bucketBytes-spareBytes; i++ {
+			last = natstest.Must(b.Put(t.Context(), kv.Write{Key: fmt.Sprint("d.g.", i), Value: []byte("x")}))(t)
+		}
+		natstest.Must(newHandle(t, nc).RaiseRevision(within(t, 3*ttl), last+farAhead, false))(t)
+	})
+
+	natstest.RunBubble(t, "the largest record", func(t *testing.T, s *natstest.Server) {
+		b, nc, _ := opened(t, s)
+		const headers = "NATS/1.0\r\nNats-Expected-Last-Subject-Sequence: 0\r\n\r\n"
+		rev := natstest.Must(b.Put(t.Context(), kv.Write{Key: "d.g.large", Value: make([]byte, kv.MaxRecord-len(headers))}))(t)
+		natstest.Must(newHandle(t, nc).RaiseRevision(within(t, 3*ttl), rev+farAhead, false))(t)
+	})
+}
