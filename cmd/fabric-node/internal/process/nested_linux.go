@@ -2,7 +2,12 @@ package process
 
 import (
 	"os"
+	"os/signal"
 	"slices"
+	"syscall"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
 )
 
 // A command may itself be a wrapper, as in "cron -- fabric-node lock -- server". A wrapper is
@@ -41,4 +46,20 @@ func outerWrapperHasTerminal(group, foreground int) bool {
 	// Process 1 has no keeper.
 	isWrapper := outer.pid == 1 || slices.ContainsFunc(newProcessTree()(outer.pid), isKeeper)
 	return isWrapper && (outer.group == foreground || outerWrapperHasTerminal(outer.group, foreground))
+}
+
+// pauseForTerminal pauses this process's group, as the kernel pauses any command that needs the
+// terminal. The outer wrapper then lends it.
+//
+// An earlier loan has left Go's handler of SIGTTIN installed, which neither signal.Stop nor
+// signal.Reset removes. So the default action is restored by a system call. signal.Ignore comes
+// first, because only then does the next signal.Notify install the handler again.
+func pauseForTerminal() {
+	const signalSetBytes = 8
+	var defaultAction [4]uint64 // a struct sigaction; zero is SIG_DFL
+
+	signal.Ignore(syscall.SIGTTIN)
+	_, _, _ = unix.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(syscall.SIGTTIN),
+		uintptr(unsafe.Pointer(&defaultAction)), 0, signalSetBytes, 0, 0)
+	_ = syscall.Kill(0, syscall.SIGTTIN)
 }
