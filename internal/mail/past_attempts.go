@@ -98,3 +98,46 @@ func (r *Receiver) inheritAttempts(meta *nats.MsgMetadata, batch *inBatch) pastA
 	}
 	return past
 }
+
+// IsSuspect reports whether m may have crashed an earlier process. Only the attempts of such a
+// message are stored, so Postpone and Resume do nothing for any other.
+func (m *Received) IsSuspect() bool { return m.rec.suspect }
+
+// Postpone stores that m waits for other messages, and that no handler has it. A crash then costs
+// it no attempt, until Resume is called. Both may wait for the bucket.
+func (m *Received) Postpone() { m.setPostponed(true) }
+
+// Resume stores that the attempt of m begins, if it was postponed.
+func (m *Received) Resume() { m.setPostponed(false) }
+
+func (m *Received) setPostponed(postponed bool) {
+	if !m.IsSuspect() {
+		return
+	}
+	r := m.r
+	r.mu.Lock()
+	isClosing := r.ctx.Err() != nil // close stores the entry
+	if m.postponed == postponed || isClosing || !r.tracks(m.rec) {
+		r.mu.Unlock()
+		return
+	}
+	m.postponed = postponed
+	entry := m.rec.runningEntry()
+	r.mu.Unlock()
+
+	_ = r.storeRunning(m.rec.seq, entry) // the message is handled anyway
+}
+
+// runningEntry returns the entry for rec while this process keeps it. The caller holds r.mu.
+func (rec *record) runningEntry() uncounted {
+	if rec.batch != nil {
+		return rec.batch.uncounted(false)
+	}
+	attempts := rec.single.countedAttempts()
+	if rec.single.postponed {
+		attempts--
+	}
+	entry := singleEntry(rec.delivered, attempts, rec.stored)
+	entry.Running = true
+	return entry
+}
