@@ -60,8 +60,8 @@ var (
 	ErrNoElection = errors.New("election: no such election")
 	// ErrInUse means that an election cannot be deleted because processes use it. See [InUseError].
 	ErrInUse = errors.New("election: in use")
-	// ErrPeriodOver means that [Election.Once] has waited for its whole period, for the run of an
-	// earlier period or for NATS.
+	// ErrPeriodOver means that [Election.Once] has waited for its whole period, for the run of
+	// another period or for NATS.
 	ErrPeriodOver = errors.New("election: the period is over")
 	// ErrStep means that the result or checkpoint of a [Step] cannot be encoded or decoded, or that a step
 	// is misused.

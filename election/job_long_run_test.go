@@ -51,3 +51,31 @@ func TestCallWaitsForTheLongRunOfItsPeriod(t *testing.T) {
 		})
 	}
 }
+
+// The call of c has waited for the run of a, and begins the next one before the distant host b sees
+// that the claim is free. If b kept waiting, its calls would pile up behind a job that always takes
+// longer than its period.
+func TestCallDoesNotWaitForTheRunOfALaterPeriod(t *testing.T) {
+	const period = 20 * time.Second
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		h := newJobHosts(t, s, election.Config{}, workFor(30, nil))
+		defer h.stopAll()
+		h.callOnce("a", period)
+		h.at(1)
+		b := h.callOnce("b", period)
+		b.link.Delay(100 * time.Millisecond)
+		h.at(20)
+		h.callOnce("c", period)
+		h.at(55)
+
+		h.expectStarts("0 30")
+		select {
+		case <-b.ended:
+		default:
+			t.Fatal("the call of b still waits, although the run of its period has ended")
+		}
+		if !errors.Is(b.err, election.ErrPeriodOver) {
+			t.Errorf("Once = %v, want ErrPeriodOver", b.err)
+		}
+	})
+}
