@@ -87,12 +87,17 @@ func TestImpatientWaiterGetsTheLockOfACrashedHolder(t *testing.T) {
 
 // shortLivedWaiters starts a guest every interval, for the time total. Each waits for the lock x for the time timeout, and
 // then leaves. It calls granted for each that gets the lock.
+//
+// Join takes up to a second beside a member that is cut off. Each guest begins to wait only after
+// that, because otherwise chance would decide for how much of the time anybody waits.
 func shortLivedWaiters(t *testing.T, s *natstest.Server, interval, timeout, total time.Duration, granted func()) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for began := time.Now(); time.Since(began) < total; time.Sleep(interval) {
 		wg.Go(func() {
+			turn := time.After(time.Second)
 			p := join(t, s, fmt.Sprint("w", time.Now().UnixMilli()), mutex, guest)
+			<-turn
 			_ = p.Do(natstest.Within(t, timeout), "x", func(context.Context, *lock.Lock) error { granted(); return nil })
 			_ = p.node.Leave(t.Context())
 		})
