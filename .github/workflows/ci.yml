@@ -43,7 +43,7 @@ jobs:
       - run: .ci/run
   slow:
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:
