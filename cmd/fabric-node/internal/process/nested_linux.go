@@ -51,8 +51,8 @@ func outerWrapperHasTerminal(group, foreground int) bool {
 // pauseForTerminal pauses this process's group, as the kernel pauses any command that needs the
 // terminal. The outer wrapper then lends it.
 //
-// An earlier loan has left Go's handler of SIGTTIN installed, which neither signal.Stop nor
-// signal.Reset removes. So the default action is restored by a system call. signal.Ignore comes
+// Once lend has run, Go's handler of SIGTTIN stays installed, because neither signal.Stop nor
+// signal.Reset removes it. So the default action is restored by a system call. signal.Ignore comes
 // first, because only then does the next signal.Notify install the handler again.
 func pauseForTerminal() {
 	const signalSetBytes = 8
