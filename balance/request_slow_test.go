@@ -38,6 +38,7 @@ func (m *testMember) serveWithRequestedDelay(t *testing.T, revoked *atomic.Bool)
 
 // While one slow handler delays the handover of a member's partitions, requests for its other keys are answered.
 func TestSlowRequestDoesNotBlockOtherKeys(t *testing.T) {
+	natstest.Long(t)
 	for name, giveUp := range map[string]func(context.Context, *testMember) error{
 		"Node.Leave":  func(ctx context.Context, m *testMember) error { return m.node.Leave(ctx) },
 		"Group.Leave": func(ctx context.Context, m *testMember) error { return m.Leave(ctx) },

@@ -212,6 +212,7 @@ func TestTwoRetriesWhileTheWatchLags(t *testing.T) {
 
 // A later request for a message replaces the earlier one. The first caller must not take that for success.
 func TestRequestIsReplaced(t *testing.T) {
+	natstest.Long(t)
 	type call = func(context.Context, *fabric.Node, Config, uint64) error
 	for _, tt := range []struct {
 		name          string

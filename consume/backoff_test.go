@@ -90,6 +90,7 @@ func TestManyRetriesOfOneMessage(t *testing.T) {
 // Restarts neither shorten the backoff of a message, which would use up its attempts, nor begin it again, which could
 // postpone its retry forever.
 func TestBackoffSurvivesRestarts(t *testing.T) {
+	natstest.Long(t)
 	for _, form := range []string{"without output", "atomic"} {
 		natstest.RunBubble(t, form, func(t *testing.T, s *natstest.Server) {
 			b := newFixture(t, s)

@@ -57,6 +57,7 @@ func TestNewGroupRefusesOldRelease(t *testing.T) {
 // Release 0.2.0 can come back to a group that it has begun. So with an output, the neighbours of a stuck key wait until the
 // level is raised.
 func TestLegacyGroupWithOutputKeepsStreamOrder(t *testing.T) {
+	natstest.Long(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		keys := keysOfOnePartition(2)
 		b.level = 2

@@ -86,6 +86,7 @@ func TestNotFoundIsNotDeleted(t *testing.T) {
 // A follower without a leader, and a deposed leader, report an old end of the stream. That moves no cursor back, neither
 // when a reader restarts nor when a partition moves.
 func TestStaleStreamInfo(t *testing.T) {
+	natstest.Long(t)
 	for _, leader := range []string{"", "s1"} {
 		withFixture(t, func(t *testing.T, b *fixture) {
 			a := b.join("a", Config{}, nil)

@@ -16,6 +16,7 @@ import (
 // A message whose handler returns ErrPermanent is skipped after one attempt, with one dead letter, and its key continues. That
 // holds if the server is down when the dead letter is due, or the member is cut off before it has stored the skip.
 func TestPermanentFailureSkipsAtOnce(t *testing.T) {
+	natstest.Long(t)
 	for _, fault := range []string{"none", "dead letter refused", "outage", "crash"} {
 		natstest.RunBubble(t, fault, func(t *testing.T, s *natstest.Server) {
 			b := newFixture(t, s)

@@ -69,6 +69,7 @@ func TestBacklogOfOneKeyIsReadInBulk(t *testing.T) {
 
 // What a preload does not find, or has no room for, is left to the workers.
 func TestPreloadIsIncomplete(t *testing.T) {
+	natstest.Long(t)
 	for _, why := range []string{"deleted", "small buffer", "no responder"} {
 		natstest.RunBubble(t, why, func(t *testing.T, s *natstest.Server) {
 			b, cfg := newFixture(t, s), Config{}

@@ -20,6 +20,7 @@ import (
 // The next owner works through a backlog in one partition with few writes of its cursor: hardly any if no message can be
 // skipped soon, and otherwise one for many workers.
 func TestBacklogAfterCrash(t *testing.T) {
+	natstest.Long(t)
 	for _, tt := range []struct{ attempts, maxWrites int }{{0, 5}, {3, 60}, {4, 5}} {
 		natstest.RunBubble(t, fmt.Sprint("attempts=", tt.attempts), func(t *testing.T, s *natstest.Server) {
 			b, cfg := newFixture(t, s), Config{Attempts: tt.attempts, Backoff: 4 * time.Second} // one failure before the crash

@@ -213,6 +213,7 @@ func TestHangingRedeliveryIsStuck(t *testing.T) {
 
 // A move has to wait for a redelivery that ignores its context, because its key would otherwise have two handlers. The log says so.
 func TestMoveNamesRedeliveryThatIgnoresContext(t *testing.T) {
+	natstest.Long(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		keys := strings.Fields("a b c d e f g h")
 		b.skipFirst(keys...)

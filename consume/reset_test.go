@@ -38,6 +38,7 @@ func (b *fixture) reset(node *fabric.Node, start Start) (Reset, error) {
 // A reset handles exactly the messages from its position on, as its plan has said, and stores their outputs again. The group
 // can be deleted afterwards without a trace.
 func TestResetMovesGroup(t *testing.T) {
+	natstest.Long(t)
 	for _, form := range []string{"without output", "atomic", "partitioned"} {
 		natstest.RunBubble(t, form, func(t *testing.T, s *natstest.Server) {
 			b := newFixture(t, s)
@@ -145,6 +146,7 @@ func TestResetFencesCrashedMember(t *testing.T) {
 
 // A reset outlasts an outage of NATS. If its host crashes instead, the next reset completes it.
 func TestInterruptedReset(t *testing.T) {
+	natstest.Long(t)
 	for _, fault := range []string{"outage", "crash"} {
 		natstest.RunBubble(t, fault, func(t *testing.T, s *natstest.Server) {
 			b := newFixture(t, s)

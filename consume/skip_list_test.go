@@ -51,6 +51,7 @@ func TestRetryDuringRestart(t *testing.T) {
 // Only a skipped message is redelivered, and only until it has succeeded. The group remembers this when its partitions move,
 // also if the owner fails between the commit of the outputs and the write of the cursor.
 func TestRetryOnlySkipped(t *testing.T) {
+	natstest.Long(t)
 	for _, form := range []string{"without output", "atomic", "atomic, and cursors are lost"} {
 		natstest.RunBubble(t, form, func(t *testing.T, s *natstest.Server) {
 			b, crash := newFixture(t, s), form == "atomic, and cursors are lost"
@@ -98,6 +99,7 @@ func TestRetryOnlySkipped(t *testing.T) {
 
 // RetrySkipped does not report success while skipped messages remain that the group no longer lists.
 func TestRetrySkippedReportsUnlisted(t *testing.T) {
+	natstest.Long(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		const listed, unlisted = maxListedSkips / MaxPartitions, 3
 		b.partition(MaxPartitions)

@@ -68,6 +68,7 @@ func (b *fixture) uncancelable(h Handler) (_ Handler, release func()) {
 // A member has stragglers, and loses its lease. The next owner stops waiting for them, and the partitions come back. The member waits
 // for its own handlers.
 func TestStragglerPartitionReturns(t *testing.T) {
+	natstest.Long(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("without output")
 		h, release := b.uncancelable(bill)

@@ -14,6 +14,7 @@ import (
 // A member leaves while its handler runs, and then the last one leaves too. The group's cursors must
 // stay until that handler has returned, or its process is gone.
 func TestDeleteAndResetWaitForStragglers(t *testing.T) {
+	natstest.Long(t)
 	calls := map[string]func(context.Context, *fabric.Node) error{
 		"DeleteGroup": func(ctx context.Context, node *fabric.Node) error { return DeleteGroup(ctx, node, Config{Group: "g"}) },
 		"ResetGroup": func(ctx context.Context, node *fabric.Node) error {
@@ -68,6 +69,7 @@ func TestDeleteAndResetWaitForStragglers(t *testing.T) {
 // The operator's node is a member while it waits. It leaves in the background if NATS is unreachable
 // when the caller gives up.
 func TestResetReturnsAtItsDeadlineInAnOutage(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		b := newFixture(t, s)
 		cfg, bill := b.billing("without output")

@@ -88,6 +88,7 @@ func requestAPI(nc *nats.Conn, subject string, data []byte) ([]byte, error) {
 
 // A restored stream has a new creation time, but the same messages. The group continues where it was.
 func TestStreamRestored(t *testing.T) {
+	natstest.Long(t)
 	for _, tt := range []struct {
 		name, form          string
 		running, lastIsGone bool

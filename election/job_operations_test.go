@@ -246,6 +246,7 @@ func TestWaitInAPauseEndsWithThePeriod(t *testing.T) {
 
 // A job is due every minute, and has one host. A retry is planned only if it can start in time.
 func TestPlannedRetryHappens(t *testing.T) {
+	natstest.Long(t)
 	for name, tt := range map[string]struct {
 		overlap        election.Overlap
 		seconds        time.Duration // until an attempt fails

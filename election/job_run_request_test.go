@@ -14,6 +14,7 @@ import (
 
 // A host reads the stored request before it obeys. Here, each of its reads takes more than a second.
 func TestRequestsReachAHostWithSlowReads(t *testing.T) {
+	natstest.Long(t)
 	for _, tt := range []struct {
 		name  string
 		after time.Duration // the job is due after ten minutes, and works for one

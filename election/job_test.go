@@ -100,6 +100,7 @@ func TestHostThatCannotStartTheJobLeavesItToAnother(t *testing.T) {
 
 // A job hangs. The calls of later periods end when no time is left for them, and say why.
 func TestCallsDoNotPileUp(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := jobOf(t, s, "a", election.Config{}), jobOf(t, s, "b", election.Config{})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)

@@ -150,6 +150,7 @@ func TestLargeGivenUpWithoutRoom(t *testing.T) {
 // TestLargeRequestIsBounded checks that a large request or Acked message without a deadline does not wait
 // indefinitely for a receiver that has no memory for it.
 func TestLargeRequestIsBounded(t *testing.T) {
+	natstest.Long(t)
 	const size = 8 << 20 // more than a widened window
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, b := joinTwo(t, s, func(c *fabric.Config) { c.Inbox.Bytes = 2 * size })

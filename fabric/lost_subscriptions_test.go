@@ -119,6 +119,7 @@ func (f *lossFixture) checkWorks(t *testing.T) {
 }
 
 func TestLostSubscriptionComesBack(t *testing.T) {
+	natstest.Long(t)
 	for _, c := range []struct {
 		name, subject string
 		publish       []string

@@ -406,6 +406,7 @@ func TestLeaveOverACutLink(t *testing.T) {
 }
 
 func TestManyJoinsMakeFewViews(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		first := join(t, s, "first")
 		time.Sleep(10 * time.Second)

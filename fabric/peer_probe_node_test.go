@@ -268,6 +268,7 @@ func TestPassiveNodeOmitsExpiredMembers(t *testing.T) {
 
 // After the coordinator was killed, the next process joins at once, and the dead soon leave the view.
 func TestJoinAfterACrash(t *testing.T) {
+	natstest.Long(t)
 	member := func(c *fabric.Config) { c.Role = fabric.RoleMember }
 	leaseOnly := func(c *fabric.Config) { c.LeaseOnly = true }
 	for _, tt := range []struct {

@@ -15,6 +15,7 @@ import (
 
 // The replicas of each stream need a minute to catch up, far more than the command's timeout.
 func TestRepairReportsTheProgressOfReplicas(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		cfg := fabric.Config{Cluster: "shop", NATS: s.Link().Options()}
 		natstest.Check(t, natstest.Must(fabric.Join(t.Context(), cfg))(t).Leave(t.Context()))

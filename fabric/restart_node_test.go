@@ -174,6 +174,7 @@ func TestLargeReplyToRestartedClient(t *testing.T) {
 
 // A command with the requester's PID sees the probes for its replies, and refuses their link.
 func TestLargeReplyBesideACommand(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, link, b := joinTwo(t, s)
 		data := bytes.Repeat([]byte("x"), 30*largeSize) // more than one window

@@ -22,6 +22,7 @@ import (
 // A node whose password has changed says so, in its events and in the errors of its calls. Its
 // attempts grow rare, and it comes back when the password is right again.
 func TestChangedPassword(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		password := func(p string) {
 			s.Tune(func(o *server.Options) { o.Username, o.Password = "u", p })
@@ -216,6 +217,7 @@ func TestNoEcho(t *testing.T) {
 // A node that has reached the limit of subscriptions learns it for each further topic, and can join others when
 // it has left some.
 func TestTooManyTopics(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		s.Tune(func(o *server.Options) { o.MaxSubs = 40 })
 		s.Restart()

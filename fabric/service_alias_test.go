@@ -170,6 +170,7 @@ func TestAliasNeedsAnAnsweredPing(t *testing.T) {
 }
 
 func TestAliasIsUsedOnlyAfterSilence(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var aliased atomic.Int64
 		caller := join(t, s, "caller", countWrites(s, "stock=eu~", &aliased))

@@ -72,6 +72,7 @@ func discardStreams(t *testing.T, n *fabric.Node) {
 // TestSlowNetworkKeepsLease checks that a member which receives files over a slow network renews its lease in
 // time, and still uses the full bandwidth.
 func TestSlowNetworkKeepsLease(t *testing.T) {
+	natstest.Long(t)
 	for _, c := range []struct{ rate, senders, size int }{
 		{2e6, 1, 40e6}, {2e6, 6, 4e6}, {500e3, 1, 6e6},
 	} {
@@ -230,6 +231,7 @@ func TestSlowNetworkIsNotSilence(t *testing.T) {
 
 // Thousands of streams to one peer share one in-flight limit, so together they fill the network no more than one does.
 func TestManyStreamsOnSlowNetwork(t *testing.T) {
+	natstest.Long(t)
 	for _, c := range []struct{ streams, size int }{{200, 40_000}, {2000, 40_000}, {fabric.MaxStreams, 10_000}} {
 		t.Run(fmt.Sprint(c.streams), func(t *testing.T) {
 			if c.streams > 200 {

@@ -175,6 +175,7 @@ func TestStreamStalled(t *testing.T) {
 // TestStreamSurvivesIdleTimeAndShortOutages: a stream outlives an outage that is brief, a writer that has nothing
 // to write and a reader that does not read, however long.
 func TestStreamSurvivesIdleTimeAndShortOutages(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la, b := writerAndReader(t, s)
 		out, in := openStreamPair(t, within(t, time.Hour), a, b)

@@ -96,6 +96,7 @@ func TestAwaitAccept(t *testing.T) {
 // TestStreamLimit: MaxStreams streams can be open to one process, and all of them work. One more fails at once,
 // whichever end has reached its limit.
 func TestStreamLimit(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, b := writerAndReader(t, s)
 		var outs []*fabric.OutStream

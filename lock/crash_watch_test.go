@@ -15,6 +15,7 @@ import (
 
 // No waiter stays first in the queue for longer than one turn of 20 ms.
 func TestBusySemaphoreRegainsTheSlotsOfACrashedHolder(t *testing.T) {
+	natstest.Long(t)
 	for _, row := range []struct {
 		nodes  int
 		guests bool
@@ -106,6 +107,7 @@ func shortLivedWaiters(t *testing.T, s *natstest.Server, interval, timeout, tota
 
 // No process lives long enough to watch the holder for a whole lease.
 func TestShortLivedWaitersGetTheLockOfACrashedHolder(t *testing.T) {
+	natstest.Long(t)
 	for _, row := range []struct{ interval, timeout time.Duration }{{time.Second, 3 * time.Second}, {400 * time.Millisecond, 400 * time.Millisecond}} {
 		natstest.RunBubble(t, row.timeout.String(), func(t *testing.T, s *natstest.Server) {
 			holder := join(t, s, "holder", mutex, guest)

@@ -81,6 +81,7 @@ func leaders(f *status.Fabric) string {
 
 // Nobody leads while NATS is unreachable or takes no writes. The history knows that afterwards, and names one cause.
 func TestOutages(t *testing.T) {
+	natstest.Long(t)
 	for name, tt := range map[string]struct {
 		begin     func(s *natstest.Server, way *natstest.Link) (end func())
 		now, past string

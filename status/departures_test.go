@@ -30,6 +30,7 @@ func wantCodes(c *testFabric, when string, want ...status.Code) *status.Fabric {
 
 // A pod that is killed comes back under another name. Its warning ends once the replacement does its work.
 func TestReplacedMemberIsNoProblem(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c := newTestFabric(t, s, "a", "pod-1", "pod-2", "pod-3")
 		lead(t, c.members["pod-1"], "billing")

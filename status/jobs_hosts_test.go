@@ -85,6 +85,7 @@ func TestHostsDisagreeOnTheSchedule(t *testing.T) {
 
 // A rolling change of the schedule is no problem, unless it stops halfway.
 func TestRollingChangeOfASchedule(t *testing.T) {
+	natstest.Long(t)
 	for name, restartedAs := range map[string]fabric.PID{"the same PID": "a", "a new PID": "c"} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			f := jobFabric{t, s}

@@ -191,6 +191,7 @@ func TestOnlyAutomaticSkipsAreProblems(t *testing.T) {
 
 // The count of skipped messages must not dip while partitions move, because alert rules take a rise for new skips.
 func TestSkippedCountSurvivesACrash(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		o := newOrderStream(t, s, jetstream.StreamConfig{})
 		o.consume("a", consume.Config{Attempts: 1}, fail)

@@ -60,6 +60,7 @@ func TestDeadlineDuringABriefRefusal(t *testing.T) {
 
 // The servers that the placement of a lost bucket names may be lost too.
 func TestLostBucketIsRecreatedWithoutItsServers(t *testing.T) {
+	natstest.Long(t)
 	for _, refusal := range []string{"no suitable peers for placement, peer offline", "no suitable peers for placement"} {
 		natstest.RunBubble(t, refusal, func(t *testing.T, s *natstest.Server) {
 			nc := s.Connect()

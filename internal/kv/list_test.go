@@ -28,6 +28,7 @@ func startHubAndLeaf(t *testing.T, tuneLeaf func(*server.Options)) (hub, leaf *n
 
 // A leaf node drops its link to the hub when a reply exceeds max_payload, as the list of these keys would.
 func TestLongKeyListBehindALeafNode(t *testing.T) {
+	natstest.Long(t)
 	hub, leaf := startHubAndLeaf(t, func(*server.Options) {})
 	near, far := newHandle(t, hub.Connect()), newHandle(t, leaf.Connect(), func(c *kv.Config) { c.Domain = "hub" })
 	open(t, near)

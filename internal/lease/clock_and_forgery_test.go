@@ -228,6 +228,7 @@ func TestHolderFindsRemovedClaimWithoutNotification(t *testing.T) {
 // A challenger that gets no change notifications reads everything every 5 s. Some leases are shorter, so the challenger may
 // believe that a live session is silent.
 func TestChallengerWithoutNotificationsEndsNobody(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := start(t, s, "a"), startWithoutFeed(t, s, "b")
 		ga := acquire(t, a, "c.e.x", 0)
@@ -272,6 +273,7 @@ func TestForgedLeaseDoesNotEndItsHolder(t *testing.T) {
 }
 
 func TestForgedReleaseDoesNotUnseatItsHolder(t *testing.T) {
+	natstest.Long(t)
 	for i := range 10 { // b may hear of both at once
 		natstest.RunBubble(t, strconv.Itoa(i), forgeRelease)
 	}

@@ -33,6 +33,7 @@ func storedValue(t *testing.T, p *proc, name string) string {
 
 // Forget forgets the elections that nobody has used for long, and no others.
 func TestForget(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const age = 10 * time.Minute
 		a, b, c := start(t, s, "a"), start(t, s, "b"), start(t, s, "c")

@@ -99,6 +99,7 @@ func (s *simServer) rejectRequests(d time.Duration) {
 }
 
 func TestTermOutlastsAnElection(t *testing.T) {
+	natstest.Long(t)
 	for _, c := range survivedElections {
 		scriptedReplicas(t, 3, func(t *testing.T, w *simWorld) {
 			a := crashAtEnd(t, w.join(t, "a", c.lease))
@@ -190,6 +191,7 @@ func (w *simWorld) joinCluster(t *testing.T, pid string, term time.Duration) (*l
 }
 
 func TestTermOutlastsTheSilenceOfItsServer(t *testing.T) {
+	natstest.Long(t)
 	for _, c := range survivedElections {
 		scriptedReplicas(t, 3, func(t *testing.T, w *simWorld) {
 			a, dialer, nc := w.joinCluster(t, "a", c.lease)

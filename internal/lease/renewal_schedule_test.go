@@ -8,6 +8,7 @@ import (
 )
 
 func TestCostOfEarlyRenewals(t *testing.T) {
+	natstest.Long(t)
 	const s = time.Second
 	for _, c := range []struct {
 		name          string

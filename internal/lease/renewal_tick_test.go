@@ -15,6 +15,7 @@ import (
 // TestRenewalsShareTicks: processes that began at any time renew on the beats that they
 // share, no less often than they must, and not all on the same ones.
 func TestRenewalsShareTicks(t *testing.T) {
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const every = ttl * 3 / 8
 		_, nc := connect(t, s)

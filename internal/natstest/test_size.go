@@ -62,8 +62,9 @@ func Campaign(t testing.TB) {
 	}
 }
 
-// Long marks a quick test that lives through hours of fake time or moves many megabytes, and so takes too
-// long with the race detector. It skips the test under -short, with which .ci/run runs the race detector.
+// Long marks a quick test that takes too long with the race detector, because it has many cases,
+// covers hours of fake time or moves many megabytes. It skips the test under -short, with which
+// .ci/run runs the race detector.
 func Long(t testing.TB) {
 	t.Helper()
 	if testing.Short() {

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // An arrival is one member that comes, goes, or will probably come within Soon.
@@ -118,6 +120,7 @@ func announcedEarly(before time.Duration, list []arrival) (all []arrival) {
 }
 
 func TestWindow(t *testing.T) {
+	natstest.Long(t)
 	const quiet, ceiling = 100 * time.Millisecond, time.Second
 	every := func(d time.Duration) func() time.Duration { return func() time.Duration { return d } }
 	here := batches(0, "h", []int{10}, every(0))
@@ -201,6 +204,7 @@ func TestWindowShort(t *testing.T) {
 // come, no view waits for more than three times the quiet time. It waits for at most three ceilings in all,
 // and for at most one if a member is missing.
 func TestWindowBounds(t *testing.T) {
+	natstest.Long(t)
 	const quiet, ceiling = 100 * time.Millisecond, time.Second
 	for seed := range uint64(100) {
 		r := rand.New(rand.NewPCG(seed, 7))

@@ -43,6 +43,7 @@ var namingSchemes = map[string]func(i int) (pid, host string){
 // TestMembersPerRecord: how many members a record has room for, and how many it holds before it is larger than 4 KiB,
 // which docs/internals/decisions/views.md states.
 func TestMembersPerRecord(t *testing.T) {
+	natstest.Long(t)
 	for name, f := range namingSchemes {
 		v := largeView(10_000, f)
 		if got, _ := truncateToFit(v.Members); len(got) != len(v.Members) || v.Full() {
@@ -60,6 +61,7 @@ func TestMembersPerRecord(t *testing.T) {
 // TestOldestMembersFitIntoTheRecord: if there are too many members, the oldest fit into a record, in the form in which it is
 // written.
 func TestOldestMembersFitIntoTheRecord(t *testing.T) {
+	natstest.Long(t)
 	v := largeView(2000, func(i int) (pid, host string) { return fmt.Sprint(i), "h" })
 	r := rand.New(rand.NewPCG(5, 6))
 	for i, m := range v.Members {
