@@ -241,9 +241,10 @@ var situations = []situation{
 }
 
 // TestCommandContract checks every wrapper in every situation, with real processes. The rules are those of docs/commands.md.
+//
+// It is not parallel, because its processes would starve the tests beside it.
 func TestCommandContract(t *testing.T) {
 	natstest.Gate(t)
-	t.Parallel()
 	// Each of about 200 fabrics reserves storage for its history.
 	server := natstest.Start(t, func(o *natsserver.Options) { o.JetStreamMaxStore = 64 << 30 })
 	// The cells mostly wait for leases, so many more run at a time than t.Parallel would allow.
