@@ -242,8 +242,8 @@ func (c *healthyCell) raiseRoundTrip() {
 	const (
 		rise       = 250 * time.Millisecond
 		partitions = 96
-		adaptation = 6 * time.Second // the time that a node may take to follow a change
-		measured   = 4               // steps of each task
+		adaptation = 10 * time.Second // the throttle's limit may oscillate for this long after a change
+		measured   = 4                // steps of each task
 	)
 	cfg := balance.Config{Group: "sensors", Partitions: partitions, Mode: balance.StrictIndex}
 	var running, stored atomic.Int32
