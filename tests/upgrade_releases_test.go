@@ -42,6 +42,7 @@ var releases = []*release{
 	{version: "0.7.0", commit: "38743e36084ecfd775ecaafd87314ca1e68d8858", level: 6},
 	{version: "0.8.0", commit: "c881c1f08114e2a463027f32b05cda00e1f4f36f", level: 6},
 	{version: "0.9.0", commit: "6e7990f5403c5fd901efbb7eb105ee62abe06dcb", level: 6},
+	{version: "0.10.0", commit: "426cf1fff87dee602c134b9fc3c0f2ff54dcab80", level: 6},
 } // end of releases
 
 var (

@@ -29,6 +29,10 @@ import (
 // contents. The stores of older releases are kept too, because every later build must open them all.
 var storeFile = filepath.Join("testdata", "store-"+previousRelease.commit[:7]+".zip")
 
+// movedStoreFile is the same store after that release has raised its tokens, which recreates the
+// bucket.
+var movedStoreFile = filepath.Join("testdata", "store-"+previousRelease.commit[:7]+"-moved.zip")
+
 // storeLease is the lease of all members in the store, and so the longest that its fabric takes.
 const storeLease = 2 * time.Second
 
@@ -44,8 +48,11 @@ type storeFacts struct {
 func eachStore(t *testing.T, f func(t *testing.T, file string)) {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join("testdata", "store-*.zip"))
-	if err != nil || !slices.Contains(files, storeFile) {
-		t.Fatalf("the stores are %v, want %s among them: %v", files, storeFile, err)
+	natstest.Check(t, err)
+	for _, want := range []string{storeFile, movedStoreFile} {
+		if !slices.Contains(files, want) {
+			t.Fatalf("the stores are %v, want %s among them", files, want)
+		}
 	}
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) { f(t, file) })
@@ -223,7 +230,8 @@ var makeStore = flag.Bool("store.make", false, "have the previous release recrea
 // TestMakeStore has the program and the members of the previous release make a store: a member that
 // left, one that was killed, and two that were there when everything stopped; an election in
 // its third term, with something kept; a strict group of two with a value under each index;
-// two durable messages for a process that never joined; a dead letter.
+// two durable messages for a process that never joined; a dead letter. It then has that release
+// raise the tokens, and keeps the result as a second store.
 func TestMakeStore(t *testing.T) {
 	if !*makeStore {
 		t.Skip("the store is in testdata: run with -store.make to recreate it")
@@ -266,14 +274,23 @@ func TestMakeStore(t *testing.T) {
 	server.signal(syscall.SIGTERM)
 	server.wait()
 	facts.At = time.Now().UTC().Truncate(time.Second)
-	packStore(t, dir, facts)
+	packStore(t, storeFile, dir, facts)
+
+	server, url = serve(t, previousRelease.fabricNode(t), "127.0.0.1:0", dir)
+	facts.Token = uint64(time.Now().UnixMicro())
+	run(t, previousRelease.fabricNode(t), "fabric", "repair", "-k", "t", "-s", url,
+		"--min-token", fmt.Sprint(facts.Token), "--timeout", "1m")
+	server.signal(syscall.SIGTERM)
+	server.wait()
+	facts.At = time.Now().UTC().Truncate(time.Second)
+	packStore(t, movedStoreFile, dir, facts)
 }
 
-// packStore writes the streams in dir, and the facts, to storeFile.
-func packStore(t *testing.T, dir string, facts storeFacts) {
+// packStore writes the streams in dir, and the facts, to file.
+func packStore(t *testing.T, file, dir string, facts storeFacts) {
 	write(t, filepath.Join(dir, "jetstream", "facts.json"), must(json.MarshalIndent(facts, "", "\t")))
 	var packed bytes.Buffer
 	z := zip.NewWriter(&packed)
 	natstest.Check(t, errors.Join(z.AddFS(os.DirFS(filepath.Join(dir, "jetstream"))), z.Close()))
-	natstest.Check(t, os.WriteFile(storeFile, packed.Bytes(), 0o666))
+	natstest.Check(t, os.WriteFile(file, packed.Bytes(), 0o666))
 }
