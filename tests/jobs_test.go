@@ -362,7 +362,7 @@ func TestScriptResumesAtItsCheckpoint(t *testing.T) {
 // records that the earlier release has stored.
 func TestJobsWithEarlierReleases(t *testing.T) {
 	t.Parallel()
-	for _, r := range releases {
+	for _, r := range testedReleases() {
 		t.Run(r.version, func(t *testing.T) { shareJobs(t, r.fabricNode(t), fabricNode(t)) })
 	}
 }

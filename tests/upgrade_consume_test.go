@@ -21,7 +21,7 @@ import (
 // eachReleaseGroup runs f for a group that only a member of one release has run. That member has handled 40 messages, and has
 // left. operator is a node of this build.
 func eachReleaseGroup(t *testing.T, f func(t *testing.T, c *consumerFleet, operator *fabric.Node)) {
-	for _, old := range releases {
+	for _, old := range testedReleases() {
 		old.testBinary(t)
 		t.Run(old.version, func(t *testing.T) {
 			t.Parallel()

@@ -36,7 +36,7 @@ func numberedHeader(i int) (sent, want nats.Header) {
 func TestHeadersReachEarlierReleases(t *testing.T) {
 	t.Parallel()
 	buildReleases(t)
-	for _, r := range releases {
+	for _, r := range testedReleases() {
 		t.Run(r.version, func(t *testing.T) {
 			s := natstest.Start(t)
 			old := joinControlledMember(t, r, controlledMemberConfig{PID: "old", URL: s.URL(), Lease: headerTestLease, Mailbox: true})

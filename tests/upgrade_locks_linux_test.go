@@ -12,6 +12,7 @@ import (
 
 // Release 0.4.0 has locks, but neither revocations nor the times of waiters.
 func TestLocksBesideRelease040(t *testing.T) {
+	natstest.Slow(t)
 	t.Parallel()
 	old, now, url := releases[2].fabricNode(t), fabricNode(t), natstest.Start(t).URL()
 	hold := func(program, pid string) *process {

@@ -59,6 +59,7 @@ func awaitMembership(t *testing.T, n *fabric.Node, pid fabric.PID, want bool) {
 }
 
 func TestComponentsBesideAnEarlierRelease(t *testing.T) {
+	natstest.Slow(t)
 	old := releaseBeforeAliases()
 	carts := old.program(t, "carts", "build", "./examples/carts")
 	t.Parallel()
@@ -111,6 +112,7 @@ func TestComponentsBesideAnEarlierRelease(t *testing.T) {
 }
 
 func TestGoneMembersBesideAnEarlierRelease(t *testing.T) {
+	natstest.Slow(t)
 	program := releaseBeforeAliases().fabricNode(t)
 	t.Parallel()
 	r, oldURL := withOldPermissions(t)

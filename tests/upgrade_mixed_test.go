@@ -20,7 +20,7 @@ func withMixedReleases(t *testing.T, f func(t *testing.T, url string, ps []*memb
 	buildReleases(t)
 	for name, order := range map[string][]*release{
 		"old-first": {oldestRelease, previousRelease, thisBuild, thisBuild},
-		"new-first": {thisBuild, thisBuild, olderRelease, oldestRelease},
+		"new-first": {thisBuild, thisBuild, olderRelease(), oldestRelease},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

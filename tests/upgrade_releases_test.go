@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -48,11 +49,26 @@ var releases = []*release{
 var (
 	oldestRelease   = releases[0]
 	previousRelease = releases[len(releases)-1]
-	// olderRelease is the one before previousRelease, so that mixed fabrics also have a release from the middle.
-	olderRelease = releases[len(releases)-2]
 	// thisBuild stands for the code under test wherever a test chooses a release.
 	thisBuild *release
 )
+
+// testedReleases returns the releases that this run builds, oldest first. The slow tests have all
+// of them. The gate has only the oldest and the previous one, so that it does not get slower with
+// each release.
+func testedReleases() []*release {
+	if natstest.Quick() {
+		return []*release{oldestRelease, previousRelease}
+	}
+	return releases
+}
+
+// olderRelease returns the tested release before previousRelease, so that the mixed fabrics of the
+// slow tests also have a release from the middle.
+func olderRelease() *release {
+	tested := testedReleases()
+	return tested[len(tested)-2]
+}
 
 // errNoHistory means that the repository lacks a release's commit, as a shallow clone does.
 var errNoHistory = errors.New("the commit is not in the repository")
@@ -70,10 +86,15 @@ func (r *release) fabricNode(t testing.TB) string {
 	return r.program(t, "fabric-node", "build", "./cmd/fabric-node")
 }
 
-// program builds one of the release's programs on first use. It skips the test if the history is missing.
+// program builds one of the release's programs on first use. It skips the test if the history is
+// missing, or if only the slow tests build this release.
 func (r *release) program(t testing.TB, name string, args ...string) string {
 	t.Helper()
 	natstest.Gate(t)
+	if !slices.Contains(testedReleases(), r) {
+		natstest.Slow(t)
+	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if path, ok := r.built[name]; ok {
@@ -94,7 +115,7 @@ func (r *release) program(t testing.TB, name string, args ...string) string {
 // buildReleases builds all test binaries, so that a test does not wait for the compiler while a deadline runs.
 func buildReleases(t testing.TB) {
 	t.Helper()
-	for _, r := range releases {
+	for _, r := range testedReleases() {
 		r.testBinary(t)
 	}
 }
@@ -104,7 +125,7 @@ func buildReleases(t testing.TB) {
 func TestEarlierReleasesBuild(t *testing.T) {
 	natstest.Gate(t)
 	buildReleases(t)
-	for _, r := range releases {
+	for _, r := range testedReleases() {
 		if out := run(t, r.fabricNode(t), "version"); !strings.Contains(out, "nats-server") {
 			t.Errorf("fabric-node version of %s prints %q", r.version, out)
 		}

@@ -19,7 +19,7 @@ import (
 func TestMixedStreams(t *testing.T) {
 	t.Parallel()
 	buildReleases(t)
-	for _, r := range releases {
+	for _, r := range testedReleases() {
 		if r.level > 3 { // such a release has the streams of this build
 			continue
 		}
