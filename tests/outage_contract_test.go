@@ -43,7 +43,7 @@ const (
 
 // TestOutageContract checks "Calls behave alike in an outage" of the guarantees for every public call.
 func TestOutageContract(t *testing.T) {
-	natstest.Gate(t)
+	natstest.GateInFakeTime(t)
 	for _, row := range outageRows {
 		for _, situation := range []struct {
 			name  string
@@ -198,7 +198,7 @@ var outageExemptions = map[string]string{
 }
 
 func TestOutageContractIsComplete(t *testing.T) {
-	natstest.Gate(t)
+	natstest.GateInFakeTime(t)
 	var rows []string
 	for _, row := range outageRows {
 		rows = append(rows, row.name)

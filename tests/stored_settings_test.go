@@ -45,7 +45,7 @@ const (
 
 // Each setting that is stored with a group, job, lock or mailbox is adopted, refused or warned of.
 func TestStoredSettingsAreNeverIgnoredSilently(t *testing.T) {
-	natstest.Gate(t)
+	natstest.GateInFakeTime(t)
 	type (
 		group    = balance.Config
 		consumer = consume.Config

@@ -31,8 +31,12 @@ jobs:
           go-version: "1.26"
       - run: .ci/platforms 386
   checks:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [lint, library, race, command, clusters]
     runs-on: ubuntu-latest
-    timeout-minutes: 50
+    timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
         with:
@@ -40,7 +44,7 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version: "1.26"
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.part }}
   slow:
     runs-on: ubuntu-latest
     timeout-minutes: 90

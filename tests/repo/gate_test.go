@@ -139,6 +139,19 @@ func TestGuaranteesAreTested(t *testing.T) {
 	}
 }
 
+// GitHub runs each part of .ci/run as a job, so a part that the workflow lacks would never run there.
+func TestWorkflowRunsEveryPartOfTheGate(t *testing.T) {
+	inScript := regexp.MustCompile(`(?m)^all_parts=\((.+)\)$`).FindStringSubmatch(checkout.Read(t, ".ci/run"))
+	if inScript == nil {
+		t.Fatal(".ci/run does not list its parts in all_parts")
+	}
+
+	want := "part: [" + strings.ReplaceAll(inScript[1], " ", ", ") + "]"
+	if !strings.Contains(checkout.Read(t, ".github/workflows/ci.yml"), want) {
+		t.Errorf(".github/workflows/ci.yml has no matrix with %q", want)
+	}
+}
+
 // The scripts find most tests by their marks. A test that skips itself unless a flag is set must be
 // named in a script, or nothing would ever run it.
 func TestScriptsRunTheTestsThatNeedAFlag(t *testing.T) {
