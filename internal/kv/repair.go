@@ -16,6 +16,15 @@ import (
 // replicaPollInterval is how often Repair checks whether the replicas are current.
 const replicaPollInterval = 100 * time.Millisecond
 
+// lagWaitKey is the key of the context's limit on the wait for replicas.
+type lagWaitKey struct{}
+
+// TolerateLag returns a context in which [Bucket.Repair] waits at most for wait until the replicas
+// are current. It then logs a warning and succeeds. The bucket's leader must still reply.
+func TolerateLag(ctx context.Context, wait time.Duration) context.Context {
+	return context.WithValue(ctx, lagWaitKey{}, wait)
+}
+
 // Repair corrects those settings of the bucket that the fabric depends on, waits until all replicas are
 // current, and returns the differences that it found. If replicas is not 0, the bucket gets that many
 // replicas. With dry, it changes nothing and does not wait.
@@ -96,6 +105,7 @@ func (b *Bucket) awaitReplicas(ctx context.Context) error {
 	tick := time.NewTicker(replicaPollInterval)
 	defer tick.Stop()
 	var catchUp progress.CatchUp
+	began := time.Now()
 	for {
 		info, err := b.info(ctx)
 		if err == nil {
@@ -112,6 +122,10 @@ func (b *Bucket) awaitReplicas(ctx context.Context) error {
 				return nil
 			}
 			err = fmt.Errorf("%d of %d replicas are current", current, want)
+			if wait, ok := ctx.Value(lagWaitKey{}).(time.Duration); ok && time.Since(began) >= wait {
+				b.logger.Warn("a server is down or behind; going on without its replica, which catches up when it can", "bucket", b.cfg.Name, "err", err)
+				return nil
+			}
 		}
 		select {
 		case <-tick.C:

@@ -46,6 +46,9 @@ func TestRepairAwaitsCopiesAgain(t *testing.T) {
 		if found, err := b.Repair(within(t, time.Second), 3, false); len(found) != 0 || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Repair = %v, %v, want to wait for the copies until its context ends", found, err)
 		}
+		if _, err := b.Repair(kv.TolerateLag(within(t, 2*time.Second), time.Second), 3, false); err != nil {
+			t.Errorf("Repair that tolerates lag = %v, want success", err)
+		}
 		time.AfterFunc(2*time.Second, func() { current.Store(true) })
 		began := time.Now()
 		if found, err := b.Repair(within(t, time.Minute), 3, false); len(found) != 0 || err != nil {

@@ -37,3 +37,19 @@ func Report(ctx context.Context) {
 		restart()
 	}
 }
+
+// stepKey is the key of the context's function that receives descriptions.
+type stepKey struct{}
+
+// WithSteps returns a context in which [Describe] calls observe. That can happen for every record,
+// so observe must be quick.
+func WithSteps(ctx context.Context, observe func(step string)) context.Context {
+	return context.WithValue(ctx, stepKey{}, observe)
+}
+
+// Describe says for people how far the work has come. Unlike [Report], it restarts no timeout.
+func Describe(ctx context.Context, format string, args ...any) {
+	if observe, ok := ctx.Value(stepKey{}).(func(string)); ok {
+		observe(fmt.Sprintf(format, args...))
+	}
+}
