@@ -28,7 +28,6 @@ func (d *doctor) adviseLease(ctx context.Context, living []lease.SessionRecord) 
 		fix += "; first, as an admin: " + d.App.Command("fabric edit --lease %v", kv.ReplicatedLease)
 	}
 	d.Found.add("lease", healthy, fix,
-		"unless the servers hold early elections, losing one can stop writes for %v, and %s with its lease of %v may lose its work "+
-			"(doctor finds no sign of early elections, but embedded servers of release 0.7.0 give none)",
+		"unless the servers hold early elections, losing one can stop writes for %v, and %s with its lease of %v may lose its work",
 		replicas.MaxElectionTime, who, shortest)
 }
