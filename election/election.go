@@ -149,7 +149,7 @@ func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 		}
 	}
 	t := newTerm(e, router, g)
-	e.cfg.Logger.Info("elected", "election", e.cfg.Name, "pid", e.node.PID(), "term", t.Number(), "rev", t.Token())
+	e.cfg.Logger.Info("elected", "election", e.cfg.Name, "pid", e.node.PID(), "term", t.Number(), "fencing_token", t.Token())
 	return t, nil
 }
 

@@ -267,7 +267,7 @@ func TestJoinCutOff(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		l := s.Link()
 		log := logHook(func(line string) {
-			if strings.Contains(line, "coordinating") { // the node holds its PID, and is in no view yet
+			if strings.Contains(line, "became the coordinator") { // the node holds its PID, and is in no view yet
 				l.Cut()
 			}
 		})

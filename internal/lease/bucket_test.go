@@ -54,6 +54,21 @@ func TestBucketVanishesBeforeThePIDIsTaken(t *testing.T) {
 	})
 }
 
+func TestCauseSaysLeaseLostOnce(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := start(t, s, "a")
+		defer a.crash()
+		hold := held(t, a)
+		deleteBucket(t, s.Connect())
+		<-hold.Context(0).Done()
+
+		cause := context.Cause(hold.Context(0))
+		if got := strings.Count(cause.Error(), lease.ErrLost.Error()); got != 1 {
+			t.Errorf("the cause %q says %q %d times, want once", cause, lease.ErrLost, got)
+		}
+	})
+}
+
 // fillBucket fills the bucket, until empty is called.
 func fillBucket(t *testing.T, nc *nats.Conn) (empty func()) {
 	t.Helper()
