@@ -99,7 +99,7 @@ func (f *Fabric) checkFailedTerms(e Election) {
 
 // retireElectionAdvice returns the end of a fix for an election without a leader.
 func (f *Fabric) retireElectionAdvice(name string) string {
-	return "; if the election is retired: " + f.command("election delete %s", name)
+	return "; if the election is retired, delete it with its stored values: " + f.command("election delete %s", name)
 }
 
 // checkFailures reports work that keeps failing.

@@ -98,7 +98,7 @@ func (f *Fabric) checkMailbox(m Mail) {
 	}
 	p := Problem{Severity: Warning, PID: m.PID, Fix: "start " + string(m.PID) + " with its mailbox", causedBy: m.PID}
 	if !m.Mailbox || !here { // the sender may have mistyped the name, or the receiver may be gone permanently
-		p.Fix += ", or delete the messages: " + f.command("mail delete %s", m.PID)
+		p.Fix += ", or delete the mailbox with its messages: " + f.command("mail delete %s", m.PID)
 	}
 	why := "is not a member"
 	if here {
@@ -129,7 +129,7 @@ func (f *Fabric) checkDeadLetters() {
 			plural(f.DeadLetters, "durable message", "durable messages"), ago(since))
 	}
 	if f.deadLetterFill > deadLetterWarningFill {
-		p.Fix = "resend the dead letters that you need with mail retry, and delete the rest: " + f.command("mail purge")
+		p.Fix = "resend the dead letters that you need with mail retry, and only then delete all that remain: " + f.command("mail purge")
 		f.addProblem(CodeDeadLettersFull, p, list,
 			"the storage for dead letters is %.0f%% full; once it is full, failing messages stay in their mailboxes and can block them", 100*f.deadLetterFill)
 	}

@@ -21,7 +21,7 @@ func (f *Fabric) checkTokenGap(bucket *jetstream.StreamInfo, seen uint64) {
 		return
 	}
 	command := kv.RaiseCommand(advice.For(f.Cluster, f.Env), kv.SufficientToken(seen, bucket.TimeStamp))
-	p := Problem{Severity: Critical, Fix: "raise them as an admin, which keeps all data: " + command}
+	p := Problem{Severity: Critical, Fix: "raise them as an admin, which keeps all data but ends all terms, shares and locks: " + command}
 	f.addProblem(CodeTokenGap, p, f.command("doctor"), "the bucket was restored or recreated, and its fencing tokens are below those that members have seen")
 }
 

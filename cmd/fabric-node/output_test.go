@@ -120,7 +120,7 @@ func TestHints(t *testing.T) {
 		want string
 	}{
 		{fabric.ErrConnect, "fabric-node server"},
-		{fabric.ErrConnect, "--embedded"},
+		{fabric.ErrConnect, "start it again with its store"},
 		{fabric.ErrConnect, "-s URL"},
 		{fabric.ErrNoJetStream, "nats-server -js"},
 		{fabric.ErrOldServer, "2.15.4"},

@@ -52,7 +52,7 @@ func (e *SecondBucketError) Fix() string {
 	if younger.Bucket.Domain == "" {
 		where = "the server of " + younger.user()
 	}
-	return fmt.Sprintf("%s; to remove the younger bucket, stop the processes that use it, and run this with a NATS context for %s: %s", fix, where, e.DeleteCommand)
+	return fmt.Sprintf("%s; to remove the younger bucket with all its data, stop the processes that use it, and run this with a NATS context for %s: %s", fix, where, e.DeleteCommand)
 }
 
 func (e *SecondBucketError) Error() string { return e.Problem() + "; " + e.Fix() }

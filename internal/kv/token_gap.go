@@ -55,7 +55,7 @@ func (b *Bucket) reportTokenGap(ctx context.Context, info *jetstream.StreamInfo,
 		b.logger.Debug("cannot record the gap in the fencing tokens", "err", err)
 	}
 	gap := &ConfigError{Bucket: b.cfg.Name, Field: "last_seq", Want: fmt.Sprintf("%d or more", seen), Got: info.State.LastSeq}
-	return fmt.Errorf("fencing tokens would fall, because the bucket was restored or recreated (%w); raise them as an admin, which keeps all data: %s",
+	return fmt.Errorf("fencing tokens would fall, because the bucket was restored or recreated (%w); raise them as an admin, which keeps all data but ends all terms, shares and locks: %s",
 		gap, b.raiseCommand(SufficientToken(seen, info.TimeStamp)))
 }
 

@@ -44,7 +44,8 @@ func warnIfIgnored[T ~int | ~int64](s *Store, field string, requested, stored T,
 	if requested == 0 || requested == stored {
 		return
 	}
-	text := "Mailbox." + field + " is ignored, because the stored limit applies; change that with: " + editCommand
+	text := "Mailbox." + field + " is ignored, because the stored limit applies; " +
+		"a lower quota, size or age can delete waiting messages; change the limit with: " + editCommand
 	if _, repeated := s.warned.LoadOrStore(text, true); !repeated {
 		s.cfg.Logger.Warn(text, "requested", requested, "stored", stored)
 	}

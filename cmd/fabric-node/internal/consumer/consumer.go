@@ -74,7 +74,7 @@ func consumerError(a *cli.App, group string, err error) error {
 	case errors.Is(err, consume.ErrNoGroup):
 		return &exit.Error{Code: exit.NotFound, Err: err, Hint: "list the groups: " + a.Command("consumer list")}
 	case errors.Is(err, consume.ErrNoStream):
-		return &exit.Error{Code: exit.NotFound, Err: err, Hint: "create the stream again, or delete the group: " + a.Command("consumer delete %s", group)}
+		return &exit.Error{Code: exit.NotFound, Err: err, Hint: "create the stream again, or delete the group with its progress: " + a.Command("consumer delete %s", group)}
 	case errors.Is(err, consume.ErrNoMessage):
 		return &exit.Error{Code: exit.NotFound, Err: err, Hint: "list the stuck and skipped messages: " + a.Command("consumer show %s", group)}
 	case errors.Is(err, consume.ErrUnlisted):
@@ -167,7 +167,9 @@ messages of its key. If that attempt fails, the message is skipped again.
 With --all, redeliver the skipped messages that consumer show lists, and wait for the
 attempts. If you set --timeout and it expires, or the group has no members, the exit code
 is 5. Run the command again for the remaining messages. If the group has skipped older
-messages that it no longer lists, the exit code is 1, and the error says where to find them.`,
+messages that it no longer lists, the exit code is 1, and the error says where to find them.
+Messages that the stream has deleted cannot be retried. A warning says how many there are,
+and they do not change the exit code.`,
 		Example: `  fabric-node consumer retry -k shop ORDERS 112
   fabric-node consumer retry -k shop ORDERS --all`,
 		Args: cli.Exactly(1, 2, "GROUP SEQUENCE|--all"),

@@ -26,10 +26,9 @@ SERVICE. For a test, start one with run --serve.`,
 			if err := cli.CheckNames("service", args[0]); err != nil {
 				return err
 			}
-			a.Names.Service = args[0]
 			return sendRequests(ctx, a, &data, args, func(ctx context.Context, node *fabric.Node, m *fabric.Message) (*fabric.Message, error) {
 				return node.AnycastMsg(ctx, args[0], m)
-			}, "run --serve "+args[0])
+			})
 		}),
 	}
 	data.bind(cmd.Flags())

@@ -50,7 +50,7 @@ func sendFile(ctx context.Context, a *cli.App, path string, to fabric.PID) error
 			s.Abort()
 			return context.Cause(ctx)
 		case errors.Is(err, fabric.ErrStreamAborted):
-			return &exit.Error{Code: exit.Failed, Err: err, Hint: fmt.Sprintf("the output of %s says why; if it does not accept files, start a process that does: %s", to, a.Command("recv -i %s", to))}
+			return &exit.Error{Code: exit.Failed, Err: err, Hint: fmt.Sprintf("the output of %s says why; if it does not accept files, send to a process that does; see: fabric-node recv --help", to)}
 		default:
 			s.Abort()
 			return err
