@@ -28,7 +28,7 @@ var (
 		election.Election.Once election.Election.OnceAt election.Election.RunNow election.Election.Each
 		lock.Locker.Acquire lock.Locker.TryAcquire lock.Locker.Do
 		balance.Join balance.Run balance.Group.Changes balance.Group.Shares balance.Group.SetWorkers
-		balance.Group.SetReady balance.Group.Drain balance.Group.Request
+		balance.Group.SetReady balance.Group.Drain balance.Group.Request balance.Group.RequestMsg
 		consume.Join consume.Consumer.Handle consume.ResetGroup consume.DeleteGroup`)
 
 	// endedWhileLeaving has the calls that report the end of their term or share while the node leaves.

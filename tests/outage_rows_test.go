@@ -259,6 +259,9 @@ var outageRows = []outageRow{
 	{"balance.Group.Drain", backgroundCall, func(c *outageCell) error { return c.group(c.a).Drain(c.begin(), nil) }},
 	{"balance.Group.Leave", backgroundCall, func(c *outageCell) error { return c.group(c.a).Leave(c.begin()) }},
 	{"balance.Group.Request", requestCall, func(c *outageCell) error { return errorOf(c.withGroup().group(c.a).Request(c.begin(), "k", nil)) }},
+	{"balance.Group.RequestMsg", requestCall, func(c *outageCell) error {
+		return errorOf(c.withGroup().group(c.a).RequestMsg(c.begin(), "k", &fabric.Message{Header: nats.Header{"k": {"v"}}}))
+	}},
 	{"balance.Group.Get", readCall, func(c *outageCell) error { return errorOf(c.group(c.a).Get(c.begin(), "k")) }},
 	{"balance.Group.Put", writeCall, func(c *outageCell) error { return c.group(c.a).Put(c.begin(), 0, "k", nil) }},
 	{"balance.Group.PutWithToken", writeCall, func(c *outageCell) error {

@@ -32,7 +32,8 @@ func Handle(h Handler, ms ...Inbound) Handler {
 	return h
 }
 
-// A Node is what a [Peer] sends its messages through: a [*fabric.Node] or another [*Peer].
+// A Node is what a [Peer] sends its messages through: a [*fabric.Node], another [*Peer],
+// [Services] or [Keys].
 type Node interface {
 	SendMsg(ctx context.Context, m *fabric.Message) error
 	RequestMsg(ctx context.Context, m *fabric.Message) (*fabric.Message, error)

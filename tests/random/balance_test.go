@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
 )
@@ -231,12 +233,19 @@ func (m *member) use(a *actor) {
 		"Group.Shares":         func(ctx context.Context) error { return readSome(a, g.Shares(ctx)) },
 		"Group.Changes":        func(ctx context.Context) error { return readSome(a, g.Changes(ctx)) },
 		"Group.Request":        func(ctx context.Context) error { return a.requestKey(ctx, g) },
+		"Group.RequestMsg":     func(ctx context.Context) error { return a.requestKeyWithHeader(ctx, g) },
 	})
 }
 
 func (a *actor) requestKey(ctx context.Context, g *balance.Group) error {
 	data := a.newData()
 	reply, err := g.Request(ctx, string(data), data)
+	return a.checkReply(data, reply, err)
+}
+
+func (a *actor) requestKeyWithHeader(ctx context.Context, g *balance.Group) error {
+	data := a.newData()
+	reply, err := g.RequestMsg(ctx, string(data), &fabric.Message{Header: nats.Header{"k": {"v"}}, Data: data})
 	return a.checkReply(data, reply, err)
 }
 
