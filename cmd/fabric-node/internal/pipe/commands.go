@@ -66,6 +66,8 @@ type command struct {
 	Partitions     int      `json:"partitions"`
 	Subjects       []string `json:"subjects"`
 
+	Header map[string][]string `json:"header"`
+
 	fields map[string]json.RawMessage // all fields of the line, unparsed
 	data   []byte
 	size   int // of the line, in bytes
@@ -79,11 +81,11 @@ type commandForm struct {
 
 // Forms lists the operations and their forms. A test compares it with the reference page.
 var Forms = map[string][]commandForm{
-	"send":      {{"to", "data mode", (*bridge).sendMessage}},
-	"broadcast": {{"", "data mode", (*bridge).sendMessage}},
-	"publish":   {{"topic", "data", (*bridge).sendMessage}},
-	"request":   {{"to", "data timeout_ms", (*bridge).sendRequest}, {"service", "data timeout_ms", (*bridge).sendRequest}},
-	opReply:     {{"re", "data error", (*bridge).handleReply}},
+	"send":      {{"to", "data header mode", (*bridge).sendMessage}},
+	"broadcast": {{"", "data header mode", (*bridge).sendMessage}},
+	"publish":   {{"topic", "data header", (*bridge).sendMessage}},
+	"request":   {{"to", "data header timeout_ms", (*bridge).sendRequest}, {"service", "data header timeout_ms", (*bridge).sendRequest}},
+	opReply:     {{"re", "data header error", (*bridge).handleReply}},
 	opDone:      {{"re", "error permanent", (*bridge).handleDone}},
 	"campaign":  {{"name", "priority", (*bridge).campaign}},
 	"resign":    {{"name", "", (*bridge).leaveRole}},
@@ -138,6 +140,9 @@ func parseCommand(line []byte) (cmd *command, do func(*bridge, *command), err er
 			return cmd, nil, exit.Usagef("%q cannot be a %s", e.Field, e.Value)
 		}
 		return cmd, nil, exit.Usagef("%w", err)
+	}
+	if hasLoneSurrogate(cmd.fields["header"]) {
+		return cmd, nil, exit.Usagef("\"header\" has half of a surrogate pair: its values must be UTF-8")
 	}
 	return cmd, f.handler, cmd.readData()
 }

@@ -42,6 +42,9 @@ func TestParseCommand(t *testing.T) {
 		{"{\"op\":\"send\",\"to\":\"a\",\"data\":\"\xff\"}", `the line is not UTF-8: send binary data as data_base64`},
 		{`{"op":"send","to":"a","data":"a\udcff"}`, `"data" has half of a surrogate pair: send binary data as data_base64`},
 		{`{"op":"send","to":"a","data":"\ud83dx"}`, `"data" has half of a surrogate pair`},
+		{`{"op":"send","to":"a","header":{"k":["v","\ud83d\ude00"]}}`, ""},
+		{`{"op":"send","to":"a","header":{"k":"v"}}`, `"header`},
+		{`{"op":"send","to":"a","header":{"k":["\udcff"]}}`, `"header" has half of a surrogate pair`},
 	} {
 		_, do, err := parseCommand([]byte(tt.line))
 		switch {

@@ -9,6 +9,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/events"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
 )
 
 // defaultAnswerTimeout is how long the program may take to answer a request that has no deadline.
@@ -73,6 +74,8 @@ func (b *bridge) deliverMessage(m *fabric.Message, service string) *pendingEvent
 	}
 	ev := events.NewMessage(m, false)
 	ev.Service = service
+	ev.Header = m.Header
+	ev.HeaderBase64 = headerBase64IfBinary(m.Header)
 	if pending.answerOp == "" {
 		b.emit(ev)
 		if err := m.Done(b.commandCtx, nil); err != nil {
@@ -140,7 +143,7 @@ func (b *bridge) handleReply(cmd *command) {
 		case failure != nil:
 			err = pending.message.ReplyError(ctx, failure)
 		default:
-			err = pending.message.Reply(ctx, cmd.data)
+			err = pending.message.ReplyMsg(inside.WithReplyHeader(ctx), &fabric.Message{Header: cmd.Header, Data: cmd.data})
 		}
 		if err == nil || errors.Is(err, fabric.ErrReplied) {
 			b.updateGrants(func(table *grantTable) { table.resolve(cmd.Re) })
@@ -152,7 +155,7 @@ func (b *bridge) handleReply(cmd *command) {
 // sendMessage sends a message to one member, to all members or to a topic. A command with an id and a
 // single receiver defaults to mode Acked, so that its result says whether the message arrived.
 func (b *bridge) sendMessage(cmd *command) {
-	m := &fabric.Message{To: cmd.To, Topic: cmd.Topic, Data: cmd.data}
+	m := &fabric.Message{To: cmd.To, Topic: cmd.Topic, Header: cmd.Header, Data: cmd.data}
 	switch {
 	case cmd.Op == "broadcast":
 		m.To = fabric.Everyone
@@ -183,17 +186,21 @@ func (b *bridge) sendRequest(cmd *command) {
 		limit = min(time.Duration(cmd.TimeoutMS), maxRequestTimeout/time.Millisecond) * time.Millisecond
 	}
 	ask := func(ctx context.Context) (Result, error) {
+		request := &fabric.Message{To: cmd.To, Header: cmd.Header, Data: cmd.data}
 		var answer *fabric.Message
 		var err error
 		if cmd.Service != "" {
-			answer, err = b.node.Anycast(ctx, cmd.Service, cmd.data)
+			answer, err = b.node.AnycastMsg(ctx, cmd.Service, request)
 		} else {
-			answer, err = b.node.Request(ctx, cmd.To, cmd.data)
+			answer, err = b.node.RequestMsg(ctx, request)
 		}
 		if err != nil {
 			return Result{}, err
 		}
-		return Result{From: answer.From, Payload: events.NewPayload(answer.Data)}, nil
+		return Result{
+			From: answer.From, Payload: events.NewPayload(answer.Data),
+			Header: answer.Header, HeaderBase64: headerBase64IfBinary(answer.Header),
+		}, nil
 	}
 	// Queue both functions now, because the queues close if this is the program's last line.
 	turn := make(chan struct{})

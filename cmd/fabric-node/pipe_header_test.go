@@ -1,0 +1,71 @@
+//go:build unix
+
+package main
+
+import (
+	"reflect"
+	"testing"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+func TestPipeCarriesHeaders(t *testing.T) {
+	t.Parallel()
+	const traceparent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
+	const header = `"header":{"traceparent":["` + traceparent + `"]}`
+	check := func(what string, got, want any) {
+		t.Helper()
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: got %v, want %v", what, got, want)
+		}
+	}
+	want := map[string]any{"traceparent": []any{traceparent}}
+
+	url := natstest.Start(t).URL()
+	b := startPipe(t, url, "-i", "b", "--mailbox")
+	b.sendAndAwaitResult(`{"op":"serve","id":1,"service":"greet"}`)
+	b.sendAndAwaitResult(`{"op":"join","id":2,"topic":"prices"}`)
+	a := startPipe(t, url, "-i", "a")
+
+	for _, op := range []string{
+		`"op":"send","to":"b","mode":"fast"`, `"op":"send","to":"b","mode":"acked"`,
+		`"op":"send","to":"b","mode":"reliable"`, `"op":"send","to":"b","mode":"durable"`,
+		`"op":"broadcast"`, `"op":"publish","topic":"prices"`,
+	} {
+		a.sendAndAwaitResult(`{%s,"id":1,%s}`, op, header)
+		check(op, b.awaitLine(fields{"type": "message"})["header"], want)
+	}
+
+	for _, op := range []string{`"op":"request","to":"b"`, `"op":"request","service":"greet"`} {
+		a.send(`{%s,"id":2,%s}`, op, header)
+		request := b.awaitLine(fields{"type": "message"})
+		check(op, request["header"], want)
+
+		// A reply that is refused can be corrected.
+		b.send(`{"op":"reply","id":3,"re":%v,"header":{"Nats-Stream":["S"]}}`, request["re"])
+		refusal, _ := b.awaitLine(fields{"type": "result", "id": 3})["error"].(map[string]any)
+		check("the code for a reserved header", refusal["code"], float64(exit.Usage))
+
+		b.send(`{"op":"reply","re":%v,%s}`, request["re"], header)
+		check("the reply to "+op, a.awaitLine(fields{"type": "result", "id": 2})["header"], want)
+	}
+
+	// A plain client exchanges headers in both roles, and its values need not be UTF-8.
+	plain := natstest.Dial(t, url)
+	inbox := natstest.Must(plain.SubscribeSync(nats.NewInbox()))(t)
+	natstest.Check(t, plain.PublishMsg(&nats.Msg{Subject: "fab.shop.production.u.b.ext", Reply: inbox.Subject, Header: nats.Header{"k": {"\xff"}}}))
+	request := b.awaitLine(fields{"type": "message", "from": "ext"})
+	check("a binary header", request["header_base64"], map[string]any{"aw==": []any{"/w=="}})
+	b.send(`{"op":"reply","re":%v,%s}`, request["re"], header)
+	check("the reply to a plain client", natstest.Must(inbox.NextMsg(patience))(t).Header.Get("traceparent"), traceparent)
+
+	natstest.Must(plain.Subscribe("fab.shop.production.u.python.*", func(m *nats.Msg) {
+		_ = m.RespondMsg(&nats.Msg{Header: nats.Header{"traceparent": m.Header["traceparent"], "Nats-Reserved": {"x"}}})
+	}))(t)
+	natstest.Flush(t, plain)
+	a.send(`{"op":"request","to":"python","id":4,%s}`, header)
+	check("the reply of a plain client", a.awaitLine(fields{"type": "result", "id": 4})["header"], want)
+}
