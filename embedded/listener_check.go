@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
+	"slices"
 
 	"github.com/nats-io/nats-server/v2/server"
 )
@@ -74,9 +75,39 @@ func checkProtected(ctx context.Context, o *server.Options) error {
 		case l.requiresAuth:
 			lacks = "has no TLS"
 		}
-		return fmt.Errorf("%w: the %s listener on %q %s", ErrUnprotected, l.name, l.host, lacks)
+		return fmt.Errorf("%w: the %s listener on %q %s; %s", ErrUnprotected, l.name, l.host, lacks, l.remedy())
 	}
 	return nil
+}
+
+// remedy says how to protect l.
+func (l listener) remedy() string {
+	switch {
+	case l.loopbackOnly:
+		return "give it a loopback address"
+	case l.requiresAuth && slices.Contains([]string{"client", "cluster", "leaf node"}, l.name):
+		return "to serve other hosts, set Credentials (--credentials) to the server.json " +
+			"that Init (fabric-node server init) writes"
+	}
+	return "set up its authentication and TLS in Options, or give it a loopback address"
+}
+
+// warnIfServesOtherHosts is for a server with a temporary store. If other hosts can use the server,
+// their processes outlive it, and still trust their leases when it returns with an empty bucket.
+func (cfg Config) warnIfServesOtherHosts(ctx context.Context, o *server.Options) {
+	if !o.JetStream { // a leaf node stores nothing
+		return
+	}
+	for _, l := range listeners(o) {
+		if !l.enabled || l.name == "monitoring" {
+			continue
+		}
+		if local, err := isLoopback(ctx, l.host); err == nil && !local {
+			cfg.warningLogger().Warn("the server listens beyond loopback without a store, so a restart deletes all leases "+
+				"while other hosts still rely on them, which can give two leaders; set StoreDir (--store)", "listener", l.name, "host", l.host)
+			return
+		}
+	}
 }
 
 // requiresClientCert reports whether every client must present a certificate.

@@ -27,7 +27,7 @@ func (b Block) FileName() string {
 }
 
 // excerptComment matches the first line of a block that quotes a file of an example.
-var excerptComment = regexp.MustCompile(`^// ((?:examples|lock)/[\w/]+\.go)\n`)
+var excerptComment = regexp.MustCompile(`^// ((?:examples|embedded|lock)/[\w/]+\.go)\n`)
 
 // Excerpt returns the path of the file that a block quotes, and the quoted lines. For other blocks, path is "".
 func (b Block) Excerpt() (path, lines string) {
