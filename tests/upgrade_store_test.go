@@ -23,6 +23,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // storeFile is a store that the previous release's server has written. TestMakeStore describes its
@@ -276,6 +277,9 @@ func TestMakeStore(t *testing.T) {
 	facts.At = time.Now().UTC().Truncate(time.Second)
 	packStore(t, storeFile, dir, facts)
 
+	// A bucket's revisions start at its creation time in microseconds, and every release moves it
+	// for a gap of ten million.
+	pause.For(t.Context(), 10*time.Second)
 	server, url = serve(t, previousRelease.fabricNode(t), "127.0.0.1:0", dir)
 	facts.Token = uint64(time.Now().UnixMicro())
 	run(t, previousRelease.fabricNode(t), "fabric", "repair", "-k", "t", "-s", url,
