@@ -24,7 +24,7 @@ var releasedKeys = []struct{ got, want string }{
 	{Fence("crawl", "7"), "o.crawl.7"},
 	{GroupValue("crawl", "start"), "d.crawl.start"},
 	{Eviction("crawl", "a.b"), "x.crawl.a=b"},
-	{UncountedMail("a.b"), "n.a=b.mail"},
+	{MailAttempts("a.b"), "n.a=b.mail"},
 	{Lapse("a.b"), "n.a=b.lapse"},
 	{ConsumerReport("a.b", "crawl"), "n.a=b.consume.crawl"},
 	{JobFollower("a.b", "backup"), "n.a=b.job.backup"},

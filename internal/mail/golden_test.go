@@ -35,9 +35,9 @@ func TestGoldenStreamSettings(t *testing.T) {
 // TestGoldenAttempts holds what a receiver tells its successors and package status.
 func TestGoldenAttempts(t *testing.T) {
 	g := natstest.OpenGolden(t, "level6/mail.txt")
-	entry := uncounted{N: 1, At: 2, Attempts: 3, Running: true}
-	written := natstest.Must(json.Marshal(uncountedRecord{Key: "n.b.mail", BySeq: map[uint64]uncounted{5: entry}}))(t)
-	var old uncountedRecord
+	entry := attemptEntry{N: 1, At: 2, Attempts: 3, Running: true}
+	written := natstest.Must(json.Marshal(attemptRecord{Key: "n.b.mail", BySeq: map[uint64]attemptEntry{5: entry}}))(t)
+	var old attemptRecord
 	natstest.Check(t, json.Unmarshal(g.JSON("attempts", written), &old))
 	if got := old.BySeq[5]; got != entry {
 		t.Errorf("the entry is read as %+v, want %+v", got, entry)

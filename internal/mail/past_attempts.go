@@ -12,20 +12,20 @@ import (
 //
 // The server's count of deliveries does not say that. It includes those to a connection that was
 // dead, those to a process that still had the record, and those that a process has returned. So a
-// process counts its own attempts in memory, and stores them when it closes (uncounted.go). If it
-// crashes instead, all deliveries that the stored entry does not cover count as one attempt. The
+// process counts its own attempts in memory, and stores them when it closes (attempt_record.go). If
+// it crashes instead, all deliveries that the stored entry does not cover count as one attempt. The
 // next process stores that attempt before it makes its own, so that each further crash counts too.
 //
 // An outage therefore costs no attempt, and the end of a process at most one.
 type pastAttempts struct {
-	stored     uncounted
+	stored     attemptEntry
 	unrecorded int  // attempts that each unfinished message had beyond the stored ones
 	crashed    bool // a process has ended without returning the record
 }
 
 // newPastAttempts interprets the stored entry of a record that had that many deliveries before the
 // current one. The entry is zero if there is none.
-func newPastAttempts(stored uncounted, deliveries int) pastAttempts {
+func newPastAttempts(stored attemptEntry, deliveries int) pastAttempts {
 	past := pastAttempts{stored: stored, crashed: stored.Running}
 	if !stored.Running && stored.uncovered(deliveries) > 0 {
 		past.unrecorded = 1
@@ -36,7 +36,7 @@ func newPastAttempts(stored uncounted, deliveries int) pastAttempts {
 
 // countingDeliveries is newPastAttempts for a process that cannot store its attempts. Only the
 // server's count can then stop a message that crashes every process.
-func countingDeliveries(stored uncounted, deliveries int) pastAttempts {
+func countingDeliveries(stored attemptEntry, deliveries int) pastAttempts {
 	past := newPastAttempts(stored, deliveries)
 	past.unrecorded = stored.uncovered(deliveries)
 	return past
@@ -53,9 +53,9 @@ func (p pastAttempts) ofMessage(i int) (n int, done bool) {
 
 // running returns the entry to store before the next attempt. batch is nil for a single message.
 // The messages of a batch start their attempts one by one, which storeAttempt records.
-func (p pastAttempts) running(meta *nats.MsgMetadata, batch *inBatch) uncounted {
+func (p pastAttempts) running(meta *nats.MsgMetadata, batch *inBatch) attemptEntry {
 	delivered := int(meta.NumDelivered)
-	var entry uncounted
+	var entry attemptEntry
 	if batch == nil {
 		entry = singleEntry(delivered, p.ofSingle()+1, meta.Timestamp)
 	} else {
@@ -77,7 +77,7 @@ func (r *Receiver) inheritAttempts(meta *nats.MsgMetadata, batch *inBatch) pastA
 	inherited := meta.Sequence.Stream <= r.lastInherited
 	r.mu.Unlock()
 	switch {
-	case !inherited && stored == uncounted{}: // the earlier deliveries were lost on their way
+	case !inherited && stored == attemptEntry{}: // the earlier deliveries were lost on their way
 		return pastAttempts{}
 	case isPermanentBucketError(err):
 		return countingDeliveries(stored, deliveries)
@@ -129,9 +129,9 @@ func (m *Received) setPostponed(postponed bool) {
 }
 
 // runningEntry returns the entry for rec while this process keeps it. The caller holds r.mu.
-func (rec *record) runningEntry() uncounted {
+func (rec *record) runningEntry() attemptEntry {
 	if rec.batch != nil {
-		return rec.batch.uncounted(false)
+		return rec.batch.entry(false)
 	}
 	attempts := rec.single.countedAttempts()
 	if rec.single.postponed {

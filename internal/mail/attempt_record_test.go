@@ -6,9 +6,9 @@ import (
 )
 
 func TestMergeEntries(t *testing.T) {
-	type entries = map[uint64]uncounted
+	type entries = map[uint64]attemptEntry
 	const ackFloor = 5
-	first, second, third := uncounted{N: 1}, uncounted{N: 2}, uncounted{N: 2, Attempts: 1, Running: true}
+	first, second, third := attemptEntry{N: 1}, attemptEntry{N: 2}, attemptEntry{N: 2, Attempts: 1, Running: true}
 	for name, tt := range map[string]struct {
 		replaced          bool
 		own, stored, want entries

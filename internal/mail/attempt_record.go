@@ -17,41 +17,48 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// An uncountedRecord stores which deliveries of a PID's messages do not count as attempts.
+// An attemptRecord stores how many attempts the unfinished messages of a PID have had.
 //
-// The server counts every delivery. But a process that shuts down cleanly returns its unfinished messages,
-// and that must not use up an attempt: otherwise work that takes longer than the time between two
-// deployments would become a dead letter. So the process writes this record before it returns the messages,
-// and the next process reads it when it gets a redelivery. After a crash, the next process also
-// writes it before each attempt; see [pastAttempts].
-type uncountedRecord struct {
-	Key   string               `json:"key"`
-	BySeq map[uint64]uncounted `json:"spared"` // by stream sequence
+// The server counts every delivery. But a process that shuts down cleanly returns its unfinished
+// messages, and that must not use up an attempt: otherwise work that takes longer than the time
+// between two deployments would become a dead letter. So the process writes this record before it
+// returns the messages, and the next process reads it when it gets a redelivery. After a crash, the
+// next process also writes it before each attempt; see [pastAttempts].
+type attemptRecord struct {
+	Key   string                  `json:"key"`
+	BySeq map[uint64]attemptEntry `json:"spared"` // by stream sequence
 }
 
-// uncounted says how many deliveries of a message do not count towards its attempt limit. At is the
-// message's timestamp, because a recreated stream may reuse its sequence.
-type uncounted struct {
-	N  int   `json:"n"`
-	At int64 `json:"at"` // in nanoseconds
-	// Tried has one character for each message of a batch: its attempts so far as a base 62 digit, or
-	// doneMarker.
+// An attemptEntry has the attempts of one record of the stream: a single message, or a batch.
+//
+// Invariant: N + Attempts is the number of deliveries that the entry covers, which is the server's
+// count when the entry was written. Whatever the server has counted beyond that sum came later,
+// and is missing from the entry. The sum can exceed the server's count only if the mailbox was
+// recreated, which restarts that count.
+type attemptEntry struct {
+	// N is how many of the covered deliveries are not in Attempts. For a single message, those were
+	// no attempts. For a batch it is all of them, because its attempts are in Tried.
+	N int `json:"n"`
+	// At is the record's timestamp in nanoseconds. A recreated stream may reuse its sequence.
+	At int64 `json:"at"`
+	// Tried has one character for each message of a batch: its attempts so far as a base 62 digit,
+	// or doneMarker. Trailing zeros are left out.
 	Tried string `json:"tried,omitempty"`
-	// Attempts is how many attempts a message that is in no batch had. Releases up to 0.9.0 omit
-	// it.
+	// Attempts is how many attempts a single message had, and 0 for a batch. Releases up to 0.9.0
+	// omit it.
 	Attempts int `json:"attempts,omitempty"`
-	// Running is true if the process has not returned the record. Attempts and Tried then include
-	// the attempts that it was making.
+	// Running is true if the process has not returned the record. The counts then include the
+	// attempts that it was making.
 	Running bool `json:"running,omitempty"`
 }
 
 // singleEntry returns the entry for a record that is no batch.
-func singleEntry(delivered, attempts int, stored time.Time) uncounted {
-	return uncounted{N: max(delivered-attempts, 0), At: stored.UnixNano(), Attempts: attempts}
+func singleEntry(delivered, attempts int, stored time.Time) attemptEntry {
+	return attemptEntry{N: max(delivered-attempts, 0), At: stored.UnixNano(), Attempts: attempts}
 }
 
 // batchEntry returns the entry for a batch of size messages.
-func batchEntry(delivered, size int, attemptsOf func(i int) (n int, done bool), stored time.Time) uncounted {
+func batchEntry(delivered, size int, attemptsOf func(i int) (n int, done bool), stored time.Time) attemptEntry {
 	tried := make([]byte, size)
 	for i := range tried {
 		n, done := attemptsOf(i)
@@ -60,15 +67,15 @@ func batchEntry(delivered, size int, attemptsOf func(i int) (n int, done bool), 
 			tried[i] = doneMarker
 		}
 	}
-	return uncounted{N: delivered, At: stored.UnixNano(), Tried: strings.TrimRight(string(tried), "0")}
+	return attemptEntry{N: delivered, At: stored.UnixNano(), Tried: strings.TrimRight(string(tried), "0")}
 }
 
 // uncovered returns how many of the deliveries came after the entry was written. A recreated
 // mailbox restarts its count, so there may be fewer than the entry knows.
-func (u uncounted) uncovered(deliveries int) int { return max(deliveries-u.N-u.Attempts, 0) }
+func (u attemptEntry) uncovered(deliveries int) int { return max(deliveries-u.N-u.Attempts, 0) }
 
 // isLaterThan reports whether u is about a later message or delivery than other.
-func (u uncounted) isLaterThan(other uncounted) bool {
+func (u attemptEntry) isLaterThan(other attemptEntry) bool {
 	if u.At != other.At {
 		return u.At > other.At
 	}
@@ -77,7 +84,7 @@ func (u uncounted) isLaterThan(other uncounted) bool {
 
 // mergeEntries returns own together with the stored entries that are still needed. A process that
 // has been replaced cannot tell which those are, and yields to the entries of later deliveries.
-func mergeEntries(own, stored map[uint64]uncounted, ackFloor uint64, replaced bool) map[uint64]uncounted {
+func mergeEntries(own, stored map[uint64]attemptEntry, ackFloor uint64, replaced bool) map[uint64]attemptEntry {
 	merged := maps.Clone(own)
 	for seq, entry := range stored {
 		mine, isOwn := own[seq]
@@ -91,12 +98,12 @@ func mergeEntries(own, stored map[uint64]uncounted, ackFloor uint64, replaced bo
 	return merged
 }
 
-// trimEntries limits merged to maxUncountedEntries. It removes the oldest, but those of attempts
+// trimEntries limits merged to maxAttemptEntries. It removes the oldest, but those of attempts
 // and those in own last: without its entry, a message could crash every process and always count as
 // having crashed one. For the same reason, it removes the entries with the most attempts last,
 // because the messages that wait behind such a message can fill the record.
-func trimEntries(merged, own map[uint64]uncounted) {
-	excess := len(merged) - maxUncountedEntries
+func trimEntries(merged, own map[uint64]attemptEntry) {
+	excess := len(merged) - maxAttemptEntries
 	if excess <= 0 {
 		return
 	}
@@ -122,7 +129,7 @@ func trimEntries(merged, own map[uint64]uncounted) {
 }
 
 // mostAttempts returns the highest number of attempts among the unfinished messages of the record.
-func (u uncounted) mostAttempts() int {
+func (u attemptEntry) mostAttempts() int {
 	most := u.Attempts
 	for i := range len(u.Tried) {
 		n, _ := u.attemptsOf(i) // 0 for a finished message
@@ -131,20 +138,20 @@ func (u uncounted) mostAttempts() int {
 	return most
 }
 
-// doneMarker marks a finished message in uncounted.Tried.
+// doneMarker marks a finished message in attemptEntry.Tried.
 const doneMarker = '-'
 
 // attemptsOf returns how many attempts there were for the message i of a batch, or that it is done.
-func (u uncounted) attemptsOf(i int) (n int, done bool) {
+func (u attemptEntry) attemptsOf(i int) (n int, done bool) {
 	if i >= len(u.Tried) {
 		return 0, false
 	}
 	return max(strings.IndexByte(wire.Base62, u.Tried[i]), 0), u.Tried[i] == doneMarker
 }
 
-// uncounted returns what the next process must know about b. The current delivery of a held message counts
+// entry returns what the next process must know about b. The current delivery of a held message counts
 // as an attempt, unless givenBack is set or the message is postponed. The caller holds r.mu.
-func (b *inBatch) uncounted(givenBack bool) uncounted {
+func (b *inBatch) entry(givenBack bool) attemptEntry {
 	attemptsOf := func(i int) (n int, done bool) {
 		m := &b.messages[i]
 		n = m.countedAttempts()
@@ -159,32 +166,32 @@ func (b *inBatch) uncounted(givenBack bool) uncounted {
 }
 
 const (
-	// maxUncountedEntries limits the record. The messages whose entries trimEntries removes count
+	// maxAttemptEntries limits the record. The messages whose entries trimEntries removes count
 	// as those of a process that has crashed.
-	maxUncountedEntries = 4096
-	// uncountedTimeout limits the time for reading or writing the record.
-	uncountedTimeout = 2 * time.Second
+	maxAttemptEntries = 4096
+	// attemptRecordTimeout limits the time for reading or writing the record.
+	attemptRecordTimeout = 2 * time.Second
 )
 
-func (r *Receiver) readUncounted(ctx context.Context) (uncountedRecord, kv.Entry, error) {
-	record := uncountedRecord{Key: r.UncountedKey}
-	e, err := r.Bucket.Get(ctx, r.UncountedKey)
+func (r *Receiver) readAttemptRecord(ctx context.Context) (attemptRecord, kv.Entry, error) {
+	record := attemptRecord{Key: r.AttemptsKey}
+	e, err := r.Bucket.Get(ctx, r.AttemptsKey)
 	if err != nil || e.Value == nil {
 		return record, e, err
 	}
-	if err := json.Unmarshal(e.Value, &record); err != nil || record.Key != r.UncountedKey {
-		return uncountedRecord{Key: r.UncountedKey}, e, errForeignRecord
+	if err := json.Unmarshal(e.Value, &record); err != nil || record.Key != r.AttemptsKey {
+		return attemptRecord{Key: r.AttemptsKey}, e, errForeignRecord
 	}
 	return record, e, nil
 }
 
 // readEntry returns what earlier processes have stored about a message, which is zero if nothing.
-func (r *Receiver) readEntry(m *nats.MsgMetadata) (s uncounted, err error) {
+func (r *Receiver) readEntry(m *nats.MsgMetadata) (s attemptEntry, err error) {
 	if r.Bucket == nil {
 		return s, errNoBucket
 	}
 	err = r.retryBucketOp(func(ctx context.Context) error {
-		record, _, err := r.readUncounted(ctx)
+		record, _, err := r.readAttemptRecord(ctx)
 		if found := record.BySeq[m.Sequence.Stream]; found.At == m.Timestamp.UnixNano() {
 			s = found
 		}
@@ -195,8 +202,8 @@ func (r *Receiver) readEntry(m *nats.MsgMetadata) (s uncounted, err error) {
 
 var (
 	// errForeignRecord means that natsfabric did not write the record.
-	errForeignRecord = errors.New("natsfabric did not write the record of uncounted deliveries")
-	errNoBucket      = errors.New("there is no bucket for the record of uncounted deliveries")
+	errForeignRecord = errors.New("natsfabric did not write the record of attempts")
+	errNoBucket      = errors.New("there is no bucket for the record of attempts")
 	// errReplaced means that an entry was not stored, because a later process has the PID.
 	errReplaced = errors.New("a later process has the mailbox")
 )
@@ -207,10 +214,10 @@ func isPermanentBucketError(err error) bool {
 		errors.Is(err, kv.ErrPermission) || errors.Is(err, nats.ErrMaxPayload)
 }
 
-// retryBucketOp retries f for up to uncountedTimeout, unless it fails permanently. It continues after the
-// node has closed, as long as the connection is up.
+// retryBucketOp retries f for up to attemptRecordTimeout, unless it fails permanently. It continues
+// after the node has closed, as long as the connection is up.
 func (r *Receiver) retryBucketOp(f func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), uncountedTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), attemptRecordTimeout)
 	defer cancel()
 
 	temporary := func(err error) bool {
@@ -220,13 +227,13 @@ func (r *Receiver) retryBucketOp(f func(context.Context) error) error {
 	return pause.Retry(ctx, temporary, func() error { return f(ctx) })
 }
 
-// storeUnsettled stores the uncounted deliveries of all unsettled records.
+// storeUnsettled stores the attempts of all unsettled records.
 func (r *Receiver) storeUnsettled() {
-	now := map[uint64]uncounted{}
+	now := map[uint64]attemptEntry{}
 	r.mu.Lock()
 	for seq, rec := range r.records {
 		if rec.batch != nil {
-			now[seq] = rec.batch.uncounted(true)
+			now[seq] = rec.batch.entry(true)
 			continue
 		}
 		attempts := rec.single.countedAttempts()
@@ -236,7 +243,7 @@ func (r *Receiver) storeUnsettled() {
 		now[seq] = singleEntry(rec.delivered, attempts, rec.stored)
 	}
 	r.mu.Unlock()
-	_ = r.mergeUncounted(now) // it has logged the error
+	_ = r.storeEntries(now) // it has logged the error
 }
 
 // storeRetryDelay is how long storeRunning does nothing after a failure, so that an unavailable
@@ -247,14 +254,14 @@ const storeRetryDelay = 10 * time.Second
 // against them.
 func (r *Receiver) storeAttempt(b *inBatch) {
 	r.mu.Lock()
-	entry := b.uncounted(false)
+	entry := b.entry(false)
 	r.mu.Unlock()
 	_ = r.storeRunning(b.rec.seq, entry) // the attempt goes ahead anyway
 }
 
 // storeRunning stores the entry of a record that this process keeps. For storeRetryDelay after a
 // failure, it returns the same error at once.
-func (r *Receiver) storeRunning(seq uint64, entry uncounted) error {
+func (r *Receiver) storeRunning(seq uint64, entry attemptEntry) error {
 	r.mu.Lock()
 	skip, err := time.Now().Before(r.skipStoreUntil), r.storeErr
 	r.mu.Unlock()
@@ -262,7 +269,7 @@ func (r *Receiver) storeRunning(seq uint64, entry uncounted) error {
 		return err
 	}
 
-	err = r.mergeUncounted(map[uint64]uncounted{seq: entry})
+	err = r.storeEntries(map[uint64]attemptEntry{seq: entry})
 	if err != nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -272,20 +279,20 @@ func (r *Receiver) storeRunning(seq uint64, entry uncounted) error {
 	return err
 }
 
-// mergeUncounted merges entries into the stored record by compare-and-set.
+// storeEntries merges entries into the stored record by compare-and-set.
 //
 // A process that has been replaced keeps its successor's entries, and returns errReplaced. It must
 // still store its own: a leaving node frees its PID before it returns its messages.
-func (r *Receiver) mergeUncounted(entries map[uint64]uncounted) error {
+func (r *Receiver) storeEntries(entries map[uint64]attemptEntry) error {
 	if len(entries) == 0 || r.Bucket == nil {
 		return nil
 	}
-	r.uncountedSem <- struct{}{}
-	defer func() { <-r.uncountedSem }()
+	r.attemptsSem <- struct{}{}
+	defer func() { <-r.attemptsSem }()
 
 	var replaced bool
 	err := r.retryBucketOp(func(ctx context.Context) error {
-		record, old, err := r.readUncounted(ctx)
+		record, old, err := r.readAttemptRecord(ctx)
 		if err != nil {
 			return err
 		}
@@ -296,7 +303,7 @@ func (r *Receiver) mergeUncounted(entries map[uint64]uncounted) error {
 		r.mu.Lock()
 		settled := r.ackFloor
 		if !replaced { // one unfinished message holds the ack floor back, so that is not enough
-			maps.DeleteFunc(record.BySeq, func(seq uint64, entry uncounted) bool {
+			maps.DeleteFunc(record.BySeq, func(seq uint64, entry attemptEntry) bool {
 				at, ok := r.settledSuspects[seq]
 				return ok && at == entry.At
 			})
@@ -308,7 +315,7 @@ func (r *Receiver) mergeUncounted(entries map[uint64]uncounted) error {
 		record.BySeq = merged
 		value, err := json.Marshal(record)
 		if err == nil {
-			_, err = r.Bucket.Put(ctx, kv.Write{Key: r.UncountedKey, Value: value, GuardKey: r.UncountedKey, GuardRev: old.Rev, TTL: r.Box.Idle})
+			_, err = r.Bucket.Put(ctx, kv.Write{Key: r.AttemptsKey, Value: value, GuardKey: r.AttemptsKey, GuardRev: old.Rev, TTL: r.Box.Idle})
 		}
 		return err
 	})
