@@ -42,8 +42,11 @@ type attemptEntry struct {
 	// At is the record's timestamp in nanoseconds. A recreated stream may reuse its sequence.
 	At int64 `json:"at"`
 	// Tried has one character for each message of a batch: its attempts so far as a base 62 digit,
-	// or doneMarker. Trailing zeros are left out.
+	// up to maxTried, or doneMarker. Trailing zeros are left out.
 	Tried string `json:"tried,omitempty"`
+	// TriedMore has the attempts beyond maxTried, by the message's index. Releases up to 0.10.0
+	// ignore it, and so read maxTried.
+	TriedMore map[int]int `json:"tried_more,omitempty"`
 	// Attempts is how many attempts a single message had, and 0 for a batch. Releases up to 0.9.0
 	// omit it.
 	Attempts int `json:"attempts,omitempty"`
@@ -60,26 +63,29 @@ func singleEntry(delivered, attempts int, stored time.Time) attemptEntry {
 // batchEntry returns the entry for a batch of size messages.
 func batchEntry(delivered, size int, attemptsOf func(i int) (n int, done bool), stored time.Time) attemptEntry {
 	tried := make([]byte, size)
+	more := map[int]int{}
 	for i := range tried {
 		n, done := attemptsOf(i)
-		tried[i] = wire.Base62[min(max(n, 0), len(wire.Base62)-1)]
+		tried[i] = wire.Base62[min(max(n, 0), maxTried)]
 		if done {
 			tried[i] = doneMarker
+		} else if n > maxTried {
+			more[i] = n - maxTried
 		}
 	}
-	return attemptEntry{N: delivered, At: stored.UnixNano(), Tried: strings.TrimRight(string(tried), "0")}
+	return attemptEntry{N: delivered, At: stored.UnixNano(), Tried: strings.TrimRight(string(tried), "0"), TriedMore: more}
 }
 
 // uncovered returns how many of the deliveries came after the entry was written. A recreated
 // mailbox restarts its count, so there may be fewer than the entry knows.
-func (u attemptEntry) uncovered(deliveries int) int { return max(deliveries-u.N-u.Attempts, 0) }
+func (e attemptEntry) uncovered(deliveries int) int { return max(deliveries-e.N-e.Attempts, 0) }
 
-// isLaterThan reports whether u is about a later message or delivery than other.
-func (u attemptEntry) isLaterThan(other attemptEntry) bool {
-	if u.At != other.At {
-		return u.At > other.At
+// isLaterThan reports whether e is about a later message or delivery than other.
+func (e attemptEntry) isLaterThan(other attemptEntry) bool {
+	if e.At != other.At {
+		return e.At > other.At
 	}
-	return u.N+u.Attempts > other.N+other.Attempts
+	return e.N+e.Attempts > other.N+other.Attempts
 }
 
 // mergeEntries returns own together with the stored entries that are still needed. A process that
@@ -129,24 +135,29 @@ func trimEntries(merged, own map[uint64]attemptEntry) {
 }
 
 // mostAttempts returns the highest number of attempts among the unfinished messages of the record.
-func (u attemptEntry) mostAttempts() int {
-	most := u.Attempts
-	for i := range len(u.Tried) {
-		n, _ := u.attemptsOf(i) // 0 for a finished message
+func (e attemptEntry) mostAttempts() int {
+	most := e.Attempts
+	for i := range len(e.Tried) {
+		n, _ := e.attemptsOf(i) // 0 for a finished message
 		most = max(most, n)
 	}
 	return most
 }
 
-// doneMarker marks a finished message in attemptEntry.Tried.
-const doneMarker = '-'
+const (
+	// doneMarker marks a finished message in attemptEntry.Tried.
+	doneMarker = '-'
+	// maxTried is the highest digit in attemptEntry.Tried.
+	maxTried = len(wire.Base62) - 1
+)
 
 // attemptsOf returns how many attempts there were for the message i of a batch, or that it is done.
-func (u attemptEntry) attemptsOf(i int) (n int, done bool) {
-	if i >= len(u.Tried) {
+func (e attemptEntry) attemptsOf(i int) (n int, done bool) {
+	if i >= len(e.Tried) {
 		return 0, false
 	}
-	return max(strings.IndexByte(wire.Base62, u.Tried[i]), 0), u.Tried[i] == doneMarker
+	digit := max(strings.IndexByte(wire.Base62, e.Tried[i]), 0)
+	return digit + e.TriedMore[i], e.Tried[i] == doneMarker
 }
 
 // entry returns what the next process must know about b. The current delivery of a held message counts

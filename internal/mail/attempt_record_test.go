@@ -1,7 +1,7 @@
 package mail
 
 import (
-	"maps"
+	"reflect"
 	"testing"
 )
 
@@ -20,7 +20,7 @@ func TestMergeEntries(t *testing.T) {
 		"leaver keeps its successor's":     {replaced: true, own: entries{9: second}, stored: entries{4: first, 9: third}, want: entries{4: first, 9: third}},
 		"leaver keeps those of new stream": {replaced: true, own: entries{9: second}, stored: entries{9: {At: 1}}, want: entries{9: {At: 1}}},
 	} {
-		if got := mergeEntries(tt.own, tt.stored, ackFloor, tt.replaced); !maps.Equal(got, tt.want) {
+		if got := mergeEntries(tt.own, tt.stored, ackFloor, tt.replaced); !reflect.DeepEqual(got, tt.want) {
 			t.Errorf("%s: %v, want %v", name, got, tt.want)
 		}
 	}

@@ -77,7 +77,7 @@ func (r *Receiver) inheritAttempts(meta *nats.MsgMetadata, batch *inBatch) pastA
 	inherited := meta.Sequence.Stream <= r.lastInherited
 	r.mu.Unlock()
 	switch {
-	case !inherited && stored == attemptEntry{}: // the earlier deliveries were lost on their way
+	case !inherited && stored.At == 0: // the earlier deliveries were lost on their way
 		return pastAttempts{}
 	case isPermanentBucketError(err):
 		return countingDeliveries(stored, deliveries)
@@ -93,7 +93,11 @@ func (r *Receiver) inheritAttempts(meta *nats.MsgMetadata, batch *inBatch) pastA
 	switch err := r.storeRunning(meta.Sequence.Stream, past.running(meta, batch)); {
 	case errors.Is(err, errReplaced): // the stored attempt may be the successor's, and still run
 		return pastAttempts{}
-	case isPermanentBucketError(err), kv.IsAPIError(err):
+	case errors.Is(err, kv.ErrNoLeader), errors.Is(err, kv.ErrBusy):
+		// This is an outage, which must cost no attempt. The server's count is not needed either: no
+		// process joins while the bucket takes no writes, so a later one can store its attempt.
+		return past
+	case isPermanentBucketError(err), kv.IsAPIError(err): // such as a full bucket, which may last
 		return countingDeliveries(stored, deliveries)
 	}
 	return past
