@@ -13,6 +13,10 @@ import (
 // mailAttempts is low, so that an attempt that is counted without a cause soon makes a dead letter.
 const mailAttempts = 2
 
+// isolatingAttempts is the number of attempts from which a message that crashes its process makes
+// no dead letter of another.
+const isolatingAttempts = 5
+
 // A mailLedger checks what becomes of durable messages. Each accepted one is handled, or is a dead
 // letter because it has used up its attempts.
 type mailLedger struct {
@@ -38,6 +42,7 @@ type mailEntry struct {
 	holder    *process // has the message, and has not called Done
 	handledBy *process
 	failures  int
+	crashes   int // of the processes that it has crashed itself
 	dead      bool
 }
 
@@ -125,6 +130,34 @@ func (l *mailLedger) recordDelivery(a *actor, m *fabric.Message) (recordResult f
 	}
 }
 
+// recordCrash records that m is crashing the actor's process, and fails if it has used up its
+// attempts before.
+func (l *mailLedger) recordCrash(a *actor, m *fabric.Message, attempts int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	e := l.messages[mailKey{a.pid, string(m.Data)}]
+	e.crashes++
+	if e.crashes > attempts {
+		failf("crashing message: %s crashes %d processes, but it has %d attempts", m.Data, e.crashes, attempts)
+	}
+}
+
+// checkDeadLetterOfCrashes is checkDeadLetter for a mailbox whose processes end only because a
+// message crashes them, and whose handlers neither fail nor outlast the wait for a last attempt:
+// "Durable messages during a restart" in docs/reference/messages.md.
+func (l *mailLedger) checkDeadLetterOfCrashes(d *fabric.DeadLetter, attempts int) {
+	m := d.Message
+	l.mu.Lock()
+	e := l.messages[mailKey{m.To, string(m.Data)}]
+	isInnocent := e != nil && e.crashes == 0
+	l.mu.Unlock()
+
+	if isInnocent && attempts >= isolatingAttempts {
+		failf("wrong dead letter: %s for %s has crashed no process, and has %d attempts: %s", m.Data, m.To, attempts, d.Reason)
+	}
+	l.checkDeadLetter(d)
+}
+
 // checkDeadLetter fails unless the message has used up its attempts. Besides a failure, only the
 // end of a process can cost one: "Deal with messages that keep failing" in
 // docs/durable-messages.md.
@@ -150,6 +183,18 @@ func (l *mailLedger) hasDeadLetters() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.deadLetters > 0
+}
+
+// checkFinished reports a message for the PID that is neither handled nor a dead letter.
+func (l *mailLedger) checkFinished(pid fabric.PID) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for key, e := range l.messages {
+		if key.to == pid && e.handledBy == nil && !e.dead {
+			return fmt.Errorf("the durable message %s still waits for %s", key.data, key.to)
+		}
+	}
+	return nil
 }
 
 // checkSettled reports an accepted message that waits. A program may keep one for as long as its

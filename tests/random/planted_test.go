@@ -142,6 +142,23 @@ func plantedFaults() map[string]plantedFault {
 				a.run.mail.checkDeadLetter(&fabric.DeadLetter{Message: m})
 			},
 		},
+		"message that crashes too many processes": {
+			feature: messaging(), want: "crashing message: planted crashes 2 processes",
+			inject: func(_ *host, a *actor) {
+				m := &fabric.Message{To: a.pid, Data: []byte("planted")}
+				a.run.mail.recordSend(a, m)(nil)
+				a.run.mail.recordCrash(a, m, 1)
+				a.run.mail.recordCrash(a, m, 1)
+			},
+		},
+		"dead letter beside a crashing message": {
+			feature: messaging(), want: "wrong dead letter: planted for planted has crashed no process",
+			inject: func(_ *host, a *actor) {
+				m := &fabric.Message{To: "planted", Data: []byte("planted")}
+				a.run.mail.recordSend(a, m)(nil)
+				a.run.mail.checkDeadLetterOfCrashes(&fabric.DeadLetter{Message: m}, isolatingAttempts)
+			},
+		},
 		"header that is lost": {
 			feature: messaging(), want: "wrong message",
 			inject: func(_ *host, a *actor) {
