@@ -7,8 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/natsfabric/natsfabric/internal/call"
 	"github.com/natsfabric/natsfabric/internal/mail"
 	"github.com/natsfabric/natsfabric/internal/publish"
@@ -34,13 +32,13 @@ type outcomeRouter struct {
 // handleReply handles a message that a process, possibly this one, has published to a reply subject of this
 // node. It returns false if the message violates the wire protocol. A late reply that nobody waits for is
 // valid.
-func (o *outcomeRouter) handleReply(from PID, t wire.Tag, header nats.Header, data []byte) bool {
+func (o *outcomeRouter) handleReply(from PID, t wire.Tag, data []byte) bool {
 	switch t.Kind {
 	case wire.KindReply, wire.KindAck, wire.KindError, wire.KindFull:
 		if from == wire.Nobody {
 			return false
 		}
-		o.complete(t, call.Result{Kind: t.Kind, From: string(from), Type: t.Type, Header: header, Data: data})
+		o.complete(t, call.Result{Kind: t.Kind, From: string(from), Type: t.Type, Data: data})
 		return true
 	case wire.KindFrame:
 		return from != wire.Nobody && o.handleReplyFrame(from, t, data)
@@ -62,7 +60,7 @@ func (o *outcomeRouter) handleReplyFrame(from PID, t wire.Tag, frame []byte) boo
 		if !t.Kind.MayContain(&it, wire.ClassReply) {
 			return false
 		}
-		o.handleReply(from, wire.Tag{Kind: it.Kind, Nonce: t.Nonce, Type: it.Type, ID: it.ID, Secret: it.Secret}, nil, it.Data)
+		o.handleReply(from, wire.Tag{Kind: it.Kind, Nonce: t.Nonce, Type: it.Type, ID: it.ID, Secret: it.Secret}, it.Data)
 	}
 	return !r.Bad
 }
@@ -70,7 +68,6 @@ func (o *outcomeRouter) handleReplyFrame(from PID, t wire.Tag, frame []byte) boo
 // complete passes a result to the call or query that t identifies, if that is still waiting.
 func (o *outcomeRouter) complete(t wire.Tag, a call.Result) {
 	if !o.calls.Complete(t, a.From, a) {
-		a.Header = nil // Gather yields none, and limits the memory of waiting replies by their data
 		o.queries.handleReply(t, a)
 	}
 }

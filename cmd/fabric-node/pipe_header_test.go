@@ -44,28 +44,17 @@ func TestPipeCarriesHeaders(t *testing.T) {
 		request := b.awaitLine(fields{"type": "message"})
 		check(op, request["header"], want)
 
-		// A reply that is refused can be corrected.
-		b.send(`{"op":"reply","id":3,"re":%v,"header":{"Nats-Stream":["S"]}}`, request["re"])
-		refusal, _ := b.awaitLine(fields{"type": "result", "id": 3})["error"].(map[string]any)
-		check("the code for a reserved header", refusal["code"], float64(exit.Usage))
-
-		b.send(`{"op":"reply","re":%v,%s}`, request["re"], header)
-		check("the reply to "+op, a.awaitLine(fields{"type": "result", "id": 2})["header"], want)
+		b.send(`{"op":"reply","re":%v,"data":"hello"}`, request["re"])
+		check("the reply to "+op, a.awaitLine(fields{"type": "result", "id": 2})["data"], "hello")
 	}
 
-	// A plain client exchanges headers in both roles, and its values need not be UTF-8.
-	plain := natstest.Dial(t, url)
-	inbox := natstest.Must(plain.SubscribeSync(nats.NewInbox()))(t)
-	natstest.Check(t, plain.PublishMsg(&nats.Msg{Subject: "fab.shop.production.u.b.ext", Reply: inbox.Subject, Header: nats.Header{"k": {"\xff"}}}))
-	request := b.awaitLine(fields{"type": "message", "from": "ext"})
-	check("a binary header", request["header_base64"], map[string]any{"aw==": []any{"/w=="}})
-	b.send(`{"op":"reply","re":%v,%s}`, request["re"], header)
-	check("the reply to a plain client", natstest.Must(inbox.NextMsg(patience))(t).Header.Get("traceparent"), traceparent)
+	a.send(`{"op":"send","to":"b","id":3,"header":{"Nats-Stream":["S"]}}`)
+	refusal, _ := a.awaitLine(fields{"type": "result", "id": 3})["error"].(map[string]any)
+	check("the code for a reserved header", refusal["code"], float64(exit.Usage))
 
-	natstest.Must(plain.Subscribe("fab.shop.production.u.python.*", func(m *nats.Msg) {
-		_ = m.RespondMsg(&nats.Msg{Header: nats.Header{"traceparent": m.Header["traceparent"], "Nats-Reserved": {"x"}}})
-	}))(t)
-	natstest.Flush(t, plain)
-	a.send(`{"op":"request","to":"python","id":4,%s}`, header)
-	check("the reply of a plain client", a.awaitLine(fields{"type": "result", "id": 4})["header"], want)
+	// The header of a plain client need not be UTF-8.
+	plain := natstest.Dial(t, url)
+	natstest.Check(t, plain.PublishMsg(&nats.Msg{Subject: "fab.shop.production.u.b.ext", Header: nats.Header{"k": {"\xff"}}}))
+	message := b.awaitLine(fields{"type": "message", "from": "ext"})
+	check("a binary header", message["header_base64"], map[string]any{"aw==": []any{"/w=="}})
 }

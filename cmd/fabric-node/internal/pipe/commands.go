@@ -85,7 +85,7 @@ var Forms = map[string][]commandForm{
 	"broadcast": {{"", "data header mode", (*bridge).sendMessage}},
 	"publish":   {{"topic", "data header", (*bridge).sendMessage}},
 	"request":   {{"to", "data header timeout_ms", (*bridge).sendRequest}, {"service", "data header timeout_ms", (*bridge).sendRequest}},
-	opReply:     {{"re", "data header error", (*bridge).handleReply}},
+	opReply:     {{"re", "data error", (*bridge).handleReply}},
 	opDone:      {{"re", "error permanent", (*bridge).handleDone}},
 	"campaign":  {{"name", "priority", (*bridge).campaign}},
 	"resign":    {{"name", "", (*bridge).leaveRole}},

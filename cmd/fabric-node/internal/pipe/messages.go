@@ -9,7 +9,6 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/events"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/inside"
 )
 
 // defaultAnswerTimeout is how long the program may take to answer a request that has no deadline.
@@ -143,7 +142,7 @@ func (b *bridge) handleReply(cmd *command) {
 		case failure != nil:
 			err = pending.message.ReplyError(ctx, failure)
 		default:
-			err = pending.message.ReplyMsg(inside.WithReplyHeader(ctx), &fabric.Message{Header: cmd.Header, Data: cmd.data})
+			err = pending.message.Reply(ctx, cmd.data)
 		}
 		if err == nil || errors.Is(err, fabric.ErrReplied) {
 			b.updateGrants(func(table *grantTable) { table.resolve(cmd.Re) })
@@ -197,10 +196,7 @@ func (b *bridge) sendRequest(cmd *command) {
 		if err != nil {
 			return Result{}, err
 		}
-		return Result{
-			From: answer.From, Payload: events.NewPayload(answer.Data),
-			Header: answer.Header, HeaderBase64: headerBase64IfBinary(answer.Header),
-		}, nil
+		return Result{From: answer.From, Payload: events.NewPayload(answer.Data)}, nil
 	}
 	// Queue both functions now, because the queues close if this is the program's last line.
 	turn := make(chan struct{})
