@@ -16,6 +16,10 @@ import (
 // A locked bucket listens on other subjects than usual, and a subject transform stores what arrives
 // there under the usual ones. So only a move can write to it. Every release checks the subjects
 // before it opens a bucket, so no process can join either.
+//
+// The transform stays for good. A replica applies it when it stores a message, with the settings
+// that it has then, and that is long after the move if it lags or replays its log after a crash.
+// No release compares the transform, and it matches no key of the fabric.
 
 // The subjects of a move have the form of keys, so that they reach the bucket's JetStream by the
 // same permissions, imports and domains as any write.
@@ -93,7 +97,7 @@ func (b *Bucket) lock(ctx context.Context, minRev uint64) error {
 	return err
 }
 
-// unlock undoes lock. It does nothing to a bucket that is not locked.
+// unlock undoes lock, but keeps the transform. It does nothing to a bucket that is not locked.
 func (b *Bucket) unlock(ctx context.Context) error {
 	info, err := b.info(ctx)
 	if err != nil || b.lockOf(info.Config) == nil {
@@ -107,9 +111,25 @@ func (b *Bucket) unlock(ctx context.Context) error {
 	delete(info.Config.Metadata, metadataMinRev)
 	settings["metadata"] = info.Config.Metadata
 	settings["subjects"] = []string{b.subjectOf(">")}
-	delete(settings, "subject_transform")
 	_, err = b.sendSettings(ctx, verbUpdate, settings)
 	return err
+}
+
+// FindMisplacedRecord returns the key of a record that the bucket's leader has stored without the
+// transform, or "" if there is none. Release 0.10.0 removed the transform at the end of a move.
+// It reads no pages, because those of such a record are misplaced too, and a read would wait for
+// them.
+func (b *Bucket) FindMisplacedRecord(ctx context.Context) (key string, err error) {
+	for next := uint64(1); ; {
+		e, _, found, err := b.getMessage(ctx, b.nextRequest(refillPrefix+">", next))
+		if err != nil || !found {
+			return "", err
+		}
+		if e.Value != nil {
+			return e.Key, nil
+		}
+		next = e.Rev + 1 // e is a delete marker
+	}
 }
 
 // subjectOf returns the subject under which JetStream stores key.

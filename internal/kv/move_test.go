@@ -128,9 +128,11 @@ func (f *movedFabric) checkMoved(t *testing.T) {
 	}
 
 	got := natstest.Stream(t, f.js, f.settings.Name).CachedInfo().Config
-	got.FirstSeq = f.settings.FirstSeq
-	if !reflect.DeepEqual(got, f.settings) {
-		t.Errorf("the settings are %+v, want %+v", got, f.settings)
+	want := f.settings
+	want.FirstSeq = got.FirstSeq
+	want.SubjectTransform = &jetstream.SubjectTransformConfig{Source: "$KV." + f.name + "._refill.>", Destination: "$KV." + f.name + ".>"}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("the settings are %+v, want %+v", got, want)
 	}
 	if _, err := f.js.Stream(t.Context(), f.name+"_move"); !errors.Is(err, jetstream.ErrStreamNotFound) {
 		t.Errorf("reading the staging stream: %v, want that it is gone", err)
