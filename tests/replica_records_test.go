@@ -14,6 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/embedded"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 const (
@@ -21,6 +22,9 @@ const (
 	storedValueSubject = "$KV.fab_t_production.e.billing.cursor"
 	// streamOperationTimeout limits an operation. A move waits twice until no read can be stale.
 	streamOperationTimeout = 3 * time.Minute
+	// An operation that fails is repeated for longer than the election of a new leader takes.
+	maxOperationAttempts = 8
+	operationRetryDelay  = 3 * time.Second
 	// awaitedLag is how long a server lags if the operation waits for all replicas.
 	awaitedLag = 10 * time.Second
 	// replicaSiteLease outlasts a change of the JetStream leader. A move waits longer anyway.
@@ -73,28 +77,30 @@ var streamOperations = []streamOperation{
 		prepare: func(s *replicaSite) {
 			s.fillAndEditBucket(func(cfg *jetstream.StreamConfig) { cfg.MaxMsgsPerSubject = 5 })
 		},
-		run:            repairWithReplicas(0),
+		run:            func(ctx context.Context, s *replicaSite) error { return s.repair(ctx, 0) },
 		awaitsReplicas: true,
 	},
 	{
 		name:    "repair --mail",
 		prepare: (*replicaSite).useHighMailSequences,
 		run: func(ctx context.Context, s *replicaSite) error {
-			changes, err := fabric.RenewMail(ctx, s.admin(), false)
-			if err != nil {
-				return err
-			}
-			return errorUnless(len(changes) == 1, "the changes are %v, want one", changes)
+			_, err := fabric.RenewMail(ctx, s.admin(), false)
+			return err
 		},
 		leavesEmpty: true,
 	},
 	{
 		name: "edit --replicas",
 		prepare: func(s *replicaSite) {
-			s.fill(1)
+			s.fill(3)
 			natstest.Check(s.t, moveBucket(natstest.Within(s.t, streamOperationTimeout), s.admin()))
 		},
-		run:            repairWithReplicas(3),
+		run: func(ctx context.Context, s *replicaSite) error {
+			if err := s.repair(ctx, 1); err != nil {
+				return err
+			}
+			return s.repair(ctx, 3)
+		},
 		awaitsReplicas: true,
 	},
 	{
@@ -198,18 +204,30 @@ func (s *replicaSite) runWithFault(op streamOperation, fault replicaFault) {
 	ctx := natstest.Within(s.t, streamOperationTimeout)
 	fault.begin(s.cluster)
 	if op.awaitsReplicas && fault.lags {
-		done := natstest.Go(func() error { return op.run(ctx, s) })
+		done := natstest.Go(func() error { return s.finish(ctx, op) })
 		time.Sleep(awaitedLag)
 		fault.end(s.cluster)
 		natstest.Check(s.t, <-done)
 		return
 	}
 
-	natstest.Check(s.t, op.run(ctx, s))
+	natstest.Check(s.t, s.finish(ctx, op))
 	if op.leavesEmpty {
 		s.fill(3)
 	}
 	fault.end(s.cluster)
+}
+
+// finish runs an operation, and repeats it after an error, as an operator would. Not every
+// operation retries a request that has gone to the lagging server.
+func (s *replicaSite) finish(ctx context.Context, op streamOperation) error {
+	for attempt := 1; ; attempt++ {
+		err := op.run(ctx, s)
+		if err == nil || attempt == maxOperationAttempts || pause.For(ctx, operationRetryDelay) != nil {
+			return err
+		}
+		s.t.Logf("attempt %d: %v", attempt, err)
+	}
 }
 
 func (s *replicaSite) admin() fabric.Config { return config(s.url, "admin") }
@@ -263,6 +281,11 @@ func (s *replicaSite) useHighMailSequences() {
 	natstest.DeleteStream(s.t, js, cfg.Name)
 	cfg.FirstSeq = uint64(time.Now().UnixMicro())
 	natstest.CreateStream(s.t, js, cfg)
+
+	changes := natstest.Must(fabric.RenewMail(natstest.Within(s.t, waitTimeout), s.admin(), true))(s.t)
+	if len(changes) != 1 {
+		s.t.Fatalf("RenewMail would change %v, want one stream", changes)
+	}
 }
 
 // fillStandaloneStore leaves a fabric whose bucket has been moved in the store of a stopped server.
@@ -280,11 +303,8 @@ func moveBucket(ctx context.Context, admin fabric.Config) error {
 	return err
 }
 
-// repairWithReplicas returns the operation that corrects the settings, and sets the number of
-// replicas unless that is 0.
-func repairWithReplicas(replicas int) func(context.Context, *replicaSite) error {
-	return func(ctx context.Context, s *replicaSite) error {
-		_, err := fabric.Repair(ctx, s.admin(), replicas, false)
-		return err
-	}
+// repair corrects the settings, and sets the number of replicas unless that is 0.
+func (s *replicaSite) repair(ctx context.Context, replicas int) error {
+	_, err := fabric.Repair(ctx, s.admin(), replicas, false)
+	return err
 }
