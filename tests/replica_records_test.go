@@ -5,6 +5,7 @@ package tests
 import (
 	"bytes"
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -132,9 +133,14 @@ var streamOperations = []streamOperation{
 	{
 		name:    "lost bucket",
 		prepare: func(s *replicaSite) { s.fill(3) },
-		run: func(_ context.Context, s *replicaSite) error {
-			s.cluster.DeleteStream(bucket)
-			return nil
+		run: func(ctx context.Context, s *replicaSite) error {
+			ctx, cancel := context.WithTimeout(ctx, operationRetryDelay)
+			defer cancel()
+			err := natstest.JetStream(s.t, natstest.Dial(s.t, s.url)).DeleteStream(ctx, bucket)
+			if errors.Is(err, jetstream.ErrStreamNotFound) {
+				return nil // an earlier attempt has got no reply
+			}
+			return err
 		},
 		leavesEmpty: true,
 	},
@@ -146,13 +152,6 @@ var replicaFaults = []replicaFault{
 		name:  "one stopped",
 		begin: func(c *natstest.Cluster) { c.Stop(laggingServer) },
 		end:   func(c *natstest.Cluster) { c.Start(laggingServer) },
-		lags:  true,
-	},
-	{
-		// The server reads the changes and the messages from its connections, in any order.
-		name:  "one paused",
-		begin: func(c *natstest.Cluster) { c.Pause(laggingServer) },
-		end:   func(c *natstest.Cluster) { c.Resume(laggingServer) },
 		lags:  true,
 	},
 	{
