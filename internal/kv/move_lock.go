@@ -29,6 +29,9 @@ const (
 	moveStateKey = "_move"    // the moveState in the staging stream
 )
 
+// MisplacedKeys matches the copies that a replica has stored after 0.10.0 removed the transform.
+const MisplacedKeys = refillPrefix + ">"
+
 // metadataMinRev is the key in a locked bucket's metadata of the revision that the move must
 // exceed.
 const metadataMinRev = "natsfabric.min_token"
@@ -113,23 +116,6 @@ func (b *Bucket) unlock(ctx context.Context) error {
 	settings["subjects"] = []string{b.subjectOf(">")}
 	_, err = b.sendSettings(ctx, verbUpdate, settings)
 	return err
-}
-
-// FindMisplacedRecord returns the key of a record that the bucket's leader has stored without the
-// transform, or "" if there is none. Release 0.10.0 removed the transform at the end of a move.
-// It reads no pages, because those of such a record are misplaced too, and a read would wait for
-// them.
-func (b *Bucket) FindMisplacedRecord(ctx context.Context) (key string, err error) {
-	for next := uint64(1); ; {
-		e, _, found, err := b.getMessage(ctx, b.nextRequest(refillPrefix+">", next))
-		if err != nil || !found {
-			return "", err
-		}
-		if e.Value != nil {
-			return e.Key, nil
-		}
-		next = e.Rev + 1 // e is a delete marker
-	}
 }
 
 // subjectOf returns the subject under which JetStream stores key.

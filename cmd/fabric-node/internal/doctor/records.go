@@ -26,11 +26,22 @@ func (d *doctor) checkRecords(ctx context.Context) {
 	if err != nil {
 		now = time.Now()
 	}
-	if d.reportMisplacedRecords(ctx, now) {
-		return // the other checks would take them for foreign records, and miss the real ones
+
+	// Misplaced records are found by their keys, because reading a long one would wait for its pages.
+	misplaced, err := d.bucket.Keys(ctx, kv.MisplacedKeys)
+	if len(misplaced) > 0 {
+		// The transform of a later move would apply a deletion to the real key.
+		fix := "keep these records, because deleting one can delete the real key; stop all processes, restore the backup, " +
+			"and raise the tokens with this release: " + kv.RaiseCommand(d.App.Target(), kv.SufficientToken(0, now))
+		d.Found.add("records", Critical, fix, "the repair of release 0.10.0 has damaged the replica that leads the bucket: "+
+			"it has records under wrong keys, such as %s, so stored values are missing and finished jobs can run again", slices.Min(misplaced))
+		return
 	}
 
-	entries, err := d.bucket.Bulk().List(ctx, ">")
+	var entries []kv.Entry
+	if err == nil {
+		entries, err = d.bucket.Bulk().List(ctx, ">")
+	}
 	if err != nil {
 		d.Found.add("records", Unknown, cmp.Or(d.App.Hint(err), "try again"), "%v", err)
 		return
@@ -79,26 +90,6 @@ func (d *doctor) checkRecords(ctx context.Context) {
 	d.checkMembers(living, len(claims))
 	d.checkReleases(speaks, living)
 	d.adviseLease(ctx, living)
-}
-
-// reportMisplacedRecords adds a finding and returns true if the bucket's leader has stored moved
-// records under the wrong keys, or if that cannot be ruled out. It must not advise deleting them:
-// a bucket that was moved again has a transform, which applies the deletion to the real key.
-func (d *doctor) reportMisplacedRecords(ctx context.Context, now time.Time) bool {
-	key, err := d.bucket.FindMisplacedRecord(ctx)
-	if err != nil {
-		d.Found.add("records", Unknown, cmp.Or(d.App.Hint(err), "try again"), "%v", err)
-		return true
-	}
-	if key == "" {
-		return false
-	}
-
-	fix := "keep these records, because deleting one can delete the real key; stop all processes, restore the backup, " +
-		"and raise the tokens with this release: " + kv.RaiseCommand(d.App.Target(), kv.SufficientToken(0, now))
-	d.Found.add("records", Critical, fix, "the repair of release 0.10.0 has damaged the replica that leads the bucket: "+
-		"it has records under wrong keys, such as %s, so stored values are missing and finished jobs can run again", key)
-	return true
 }
 
 // WholeRecord is the largest record that a file system writes atomically.

@@ -25,6 +25,7 @@ func TestDoctorNamesMisplacedRecords(t *testing.T) {
 	}{
 		{"a value", "d.carts.k", guarded},
 		{"a long value", "d.carts.k", paged},
+		{"a record that was deleted on the advice of 0.10.0", "d.carts.k", nats.Header{"KV-Operation": {"DEL"}}},
 		{"a page", "p.a.id.1.d.carts.k", nats.Header{"Fab-Guard": {"7 o.carts.3"}}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -32,7 +33,6 @@ func TestDoctorNamesMisplacedRecords(t *testing.T) {
 				nc := s.Connect()
 				node := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", Env: "test", PID: "a", Conn: nc}))(t)
 				natstest.Check(t, node.Leave(t.Context()))
-				natstest.Remove(t, nc, "$KV.fab_c_test._refill.deleted") // on the advice of 0.10.0's doctor
 				m := &nats.Msg{Subject: "$KV.fab_c_test._refill." + tt.key, Header: tt.header, Data: []byte("x")}
 				natstest.Must(natstest.JetStream(t, nc).PublishMsg(t.Context(), m))(t)
 
