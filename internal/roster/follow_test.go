@@ -2,6 +2,7 @@ package roster_test
 
 import (
 	"bytes"
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -20,6 +21,7 @@ import (
 // view, and can withhold them.
 type viewRelay struct {
 	reads        atomic.Int64 // of the view
+	pageReads    atomic.Int64 // of its pages, which are always answered
 	silent, down atomic.Bool  // the view is not answered for, or with an error
 	writeless    atomic.Bool  // the view is not written
 }
@@ -28,6 +30,10 @@ func newViewRelay(t *testing.T, s *natstest.Server) *viewRelay {
 	d := new(viewRelay)
 	s.RelayAPI(func(m *nats.Msg) bool {
 		if strings.Contains(m.Subject, "STREAM.MSG.GET") && bytes.Contains(m.Data, []byte(`.v.x"`)) {
+			if !bytes.Contains(m.Data, []byte(`_production.v.x"`)) {
+				d.pageReads.Add(1)
+				return false
+			}
 			d.reads.Add(1)
 			switch {
 			case d.silent.Load():
@@ -290,6 +296,50 @@ func TestViewsOfALaterLevel(t *testing.T) {
 		}
 		if v, err := roster.ParseView(e); err != nil || len(v.Members) != 2 || string(v.Members[1].More) != `{"load":3}` {
 			t.Errorf("%s is read as %+v, %v", e.Value, v, err)
+		}
+	})
+}
+
+// A view with pages is not fetched again while it is current. If the read of its head times out,
+// the follower repeats that read. It neither fetches the pages nor waits for a beacon.
+func TestFollowerChecksTheHeadOfALongView(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		h, d := newSignalBus(), newViewRelay(t, s)
+		a := startNode(t, s, h, "a", true, func(p *testNode) { p.writesPages = true })
+		var all []string
+		for range 301 {
+			all = append(all, rand.Text())
+		}
+		a.wants.Store(named(all[:300]...))
+		a.awaitMembers(t, 300)
+		b := startNode(t, s, h, "b", false, viaRelay)
+		b.awaitMembers(t, 300)
+		h.mute(true)
+		if d.pageReads.Swap(0) == 0 {
+			t.Fatal("the view has no pages")
+		}
+
+		reconnectWithOneTimeout := func() {
+			d.silent.Store(true)
+			b.session.Bucket().ResyncWatches()
+			time.Sleep(500 * time.Millisecond)
+			d.silent.Store(false)
+			time.Sleep(2 * time.Second)
+		}
+		d.reads.Store(0)
+		reconnectWithOneTimeout()
+		if got := d.reads.Load(); got != 2 {
+			t.Errorf("%d reads of the head, want 2", got)
+		}
+		if got := d.pageReads.Load(); got != 0 {
+			t.Errorf("%d reads of the pages of a current view, want none", got)
+		}
+
+		a.wants.Store(named(all...))
+		a.awaitMembers(t, 301)
+		reconnectWithOneTimeout()
+		if v, _ := b.View(); len(v.Members) != 301 {
+			t.Errorf("the follower has %d members after a missed change, want 301", len(v.Members))
 		}
 	})
 }

@@ -2,6 +2,7 @@ package roster
 
 import (
 	"bytes"
+	"cmp"
 	"compress/flate"
 	"encoding/base64"
 	"encoding/json"
@@ -48,6 +49,27 @@ func (v *View) unpack() error {
 	v.Gone = a.Gone
 	v.Packed = nil
 	return err
+}
+
+// parseViewHead returns a view that has only the key, the epoch and the token, from the beginning
+// of its record. Every release writes those before the members. It reports false if one is missing.
+func parseViewHead(head []byte) (*View, bool) {
+	v := new(View)
+	missing := map[string]any{"key": &v.Key, "epoch": &v.Epoch, "token": &v.Token}
+	d := json.NewDecoder(bytes.NewReader(head))
+	if start, _ := d.Token(); start != json.Delim('{') {
+		return nil, false
+	}
+
+	for len(missing) > 0 {
+		token, _ := d.Token()
+		name, isField := token.(string)
+		if !isField || d.Decode(cmp.Or[any](missing[name], new(json.RawMessage))) != nil {
+			return nil, false
+		}
+		delete(missing, name)
+	}
+	return v, d.More() // otherwise the last number may have been cut short
 }
 
 func compress(data []byte) []byte {

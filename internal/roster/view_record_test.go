@@ -100,3 +100,25 @@ func TestUnpackIsBounded(t *testing.T) {
 		}
 	}
 }
+
+// Wherever a record is cut, its head either identifies the view correctly or not at all.
+func TestParseViewHead(t *testing.T) {
+	for _, record := range []string{
+		string(natstest.Must((&View{Key: "v.x", Epoch: 12, Token: 345}).encodeRecord())(t)),
+		`{"key":"v.x","epoch":12,"token":345,"members":[{"pid":"a"}]}`,
+		`{"later":{"epoch":1},"token":345, "epoch":12,"key":"v.x","nonce":""}`,
+	} {
+		if _, ok := parseViewHead([]byte(record[:len(record)-3])); !ok {
+			t.Errorf("the head of %s identifies no view", record)
+		}
+		for n := range len(record) {
+			v, ok := parseViewHead([]byte(record[:n]))
+			if !ok {
+				continue
+			}
+			if got, want := fmt.Sprintln(v.Key, v.Epoch, v.Token), "v.x 12 345\n"; got != want {
+				t.Errorf("parseViewHead(%s) = %q, want %q", record[:n], got, want)
+			}
+		}
+	}
+}
