@@ -53,7 +53,11 @@ func (r *reader) readFollowers(ctx context.Context, s *snapshot) error {
 	if len(scheduled) == 0 {
 		return nil
 	}
-	all, err := electionrecord.BulkListFollowers(ctx, r.bucket, r.cfg.Only.namePattern(), s.now)
+	entries, err := r.listInScope(ctx, r.records.followers, bucketkey.JobFollower)
+	if err != nil {
+		return err
+	}
+	all, err := electionrecord.BulkReadFollowers(ctx, r.bucket, entries, s.now)
 	if err != nil {
 		return err
 	}

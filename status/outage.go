@@ -4,18 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"sync"
-	"time"
-
-	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/conn"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/outage"
-	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // An OutageError means that the fabric cannot be read, because its bucket or JetStream as a whole
@@ -39,8 +32,8 @@ func (r *reader) explainOutage(ctx context.Context, err error) error {
 	var cause stallCause
 	switch {
 	case errors.Is(err, kv.ErrNoLeader):
-		cause = noLeaderCauses[r.bucket.WhyNoLeader(ctx)]
-	case !errors.Is(err, errJetStreamSilent):
+		cause = noLeaderCauses[r.bucket.WhyNoLeader(kv.WithReadTimeout(ctx, 0))] // retries would delay the report
+	case !errors.Is(err, kv.ErrSilent):
 		return err
 	case r.control.NC.ConnectedClusterName() == "":
 		cause = stallCause{CodeNATSWritesHang, "JetStream does not reply, as when its disk is full or faulty", stallCauses[kv.Unanswered].fix}
@@ -52,31 +45,11 @@ func (r *reader) explainOutage(ctx context.Context, err error) error {
 	return &OutageError{Problem{Code: cause.code, Severity: Critical, Text: cause.text, Fix: cause.fix}, err}
 }
 
-// errJetStreamSilent means that a request has timed out while the server replied to a ping.
-var errJetStreamSilent = errors.New("the server replies, but JetStream does not")
-
-// pingDelay is how long a request to JetStream may take before the server is pinged. It leaves most
-// of the shortest timeout of a request for the reply.
-const pingDelay = 250 * time.Millisecond
-
-// readOpenRecord reads the record that every bucket has. A timeout wraps errJetStreamSilent, unless
-// this process's connection or permissions can be its cause. The ping is concurrent, because the
-// request may use up all the time of ctx.
+// readOpenRecord reads the record that every bucket has. Its error shows whether there is an outage.
 func (r *reader) readOpenRecord(ctx context.Context) (kv.Entry, error) {
-	var serverReplied bool
-	var wg sync.WaitGroup
-	ping, stopPing := context.WithTimeout(ctx, snapshotTimeout)
-	wg.Go(func() { serverReplied = pause.For(ping, pingDelay) == nil && conn.Flush(ping, r.control.NC) == nil })
-
-	e, err := r.bucket.Get(ctx, bucketkey.Open)
-	stopPing()
-	wg.Wait()
-
-	denied := errors.Is(r.control.NC.LastError(), nats.ErrPermissionViolation)
-	if errors.Is(err, context.DeadlineExceeded) && serverReplied && !denied {
-		return e, fmt.Errorf("%w: %w", errJetStreamSilent, err)
-	}
-	return e, err
+	return kv.ReadOrDetectOutage(ctx, r.control.NC, func(ctx context.Context) (kv.Entry, error) {
+		return r.bucket.Get(ctx, bucketkey.Open)
+	})
 }
 
 // isNewOutage reports whether err is an OutageError that says more than the earlier error.
@@ -89,7 +62,7 @@ func isNewOutage(err, earlier error) bool {
 	}
 	// A silence has several possible causes, so the one that the servers name replaces it. The
 	// reverse would make the two alternate if only some requests get a reply.
-	return errors.Is(earlier, errJetStreamSilent) && !errors.Is(err, errJetStreamSilent)
+	return errors.Is(earlier, kv.ErrSilent) && !errors.Is(err, kv.ErrSilent)
 }
 
 // outageCode returns the code of an OutageError in err, or "".

@@ -6,14 +6,13 @@ import (
 	"strings"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/overduerecord"
 	"github.com/natsfabric/natsfabric/internal/work"
 )
 
 // readOverdueWork returns the records that list overdue work, in the order of their PIDs.
 func (r *reader) readOverdueWork(ctx context.Context) (records []overduerecord.Record, err error) {
-	entries, err := r.bucket.Bulk().List(ctx, bucketkey.OverdueWork("*"))
+	entries, err := r.records.overdue.List(ctx)
 	for _, e := range entries {
 		if record, ok := overduerecord.Parse(e); ok && len(record.Work) > 0 {
 			records = append(records, record)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
@@ -20,19 +21,39 @@ type recordCache struct {
 	bucket                    *kv.Bucket
 	views, elections          *kv.BulkCache
 	jobs, pauses, preemptions *kv.BulkCache
+	followers, overdue        *kv.BulkCache
+	groupClaims, reports      *kv.BulkCache
+	lossRecords               [len(lossRecordKeys)]*kv.BulkCache
 	departed                  departedClaims
 }
 
 func newRecordCache(b *kv.Bucket) *recordCache {
 	values := func(name string) *kv.BulkCache { return b.Bulk().NewCache(bucketkey.ElectionValue("*", name), nil) }
-	return &recordCache{
+	c := &recordCache{
 		bucket:      b,
 		views:       b.Bulk().NewCache(bucketkey.AllViews, nil),
 		elections:   b.Bulk().NewCache(bucketkey.AllElections, func(e kv.Entry) bool { return !lease.IsDeletedClaim(e) }),
 		jobs:        values(electionrecord.JobValue),
 		pauses:      values(electionrecord.PauseValue),
 		preemptions: values(electionrecord.PreemptionValue),
+		followers:   b.Bulk().NewCache(bucketkey.JobFollower("*", "*"), nil),
+		overdue:     b.Bulk().NewCache(bucketkey.OverdueWork("*"), nil),
+		groupClaims: b.Bulk().NewCache(bucketkey.AllGroupClaims, nil),
+		reports:     b.Bulk().NewCache(consumerecord.ReportKey("*", "*"), nil),
 	}
+	for i, keyOf := range lossRecordKeys {
+		c.lossRecords[i] = b.Bulk().NewCache(keyOf("*"), nil)
+	}
+	return c
+}
+
+// listInScope reads the records that processes store about the jobs or groups in the scope. cache
+// is that of all such records, and keyOf returns the key of one.
+func (r *reader) listInScope(ctx context.Context, cache *kv.BulkCache, keyOf func(pid, name string) string) ([]kv.Entry, error) {
+	if name := r.cfg.Only.Name; name != "" {
+		return r.bucket.Bulk().List(ctx, keyOf("*", name))
+	}
+	return cache.List(ctx)
 }
 
 // readValues reads the value name of the elections to which entries belong. cache is that of the value.

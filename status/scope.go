@@ -1,7 +1,6 @@
 package status
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 
@@ -45,6 +44,3 @@ func (s Scope) check() error {
 }
 
 func (s Scope) includes(p Part) bool { return s.Part == "" || s.Part == p }
-
-// namePattern returns the name for use in a key, or the wildcard.
-func (s Scope) namePattern() string { return cmp.Or(s.Name, "*") }

@@ -68,12 +68,8 @@ func ListFollowers(ctx context.Context, b *kv.Bucket, job string, now time.Time)
 	return followersOf(entries, now, func(keys []string) ([]kv.Entry, error) { return b.GetAll(ctx, keys) })
 }
 
-// BulkListFollowers is [ListFollowers] for observers.
-func BulkListFollowers(ctx context.Context, b *kv.Bucket, job string, now time.Time) ([]Follower, error) {
-	entries, err := b.Bulk().List(ctx, bucketkey.JobFollower("*", job))
-	if err != nil {
-		return nil, err
-	}
+// BulkReadFollowers is [ListFollowers] for observers, who have read the follower records already.
+func BulkReadFollowers(ctx context.Context, b *kv.Bucket, entries []kv.Entry, now time.Time) ([]Follower, error) {
 	return followersOf(entries, now, func(keys []string) ([]kv.Entry, error) {
 		return b.Bulk().Get(ctx, keys, bucketkey.AllPIDClaims, bucketkey.AllSessions)
 	})

@@ -25,7 +25,7 @@ func (id Identity) Same(other Identity) bool { return id.Created.Equal(other.Cre
 // Identity reads the identity of the bucket that exists now, which may differ from the one that was opened.
 func (b *Bucket) Identity(ctx context.Context) (Identity, error) {
 	var id Identity
-	err := b.callAPI(ctx, verbInfo+b.stream(), "", &id)
+	err := b.readAPI(ctx, verbInfo+b.stream(), "", &id)
 	if err != nil && !errors.Is(err, ErrNoBucket) {
 		return Identity{}, fmt.Errorf("bucket %s: %w", b.cfg.Name, err)
 	}

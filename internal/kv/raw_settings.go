@@ -31,7 +31,7 @@ func (b *Bucket) readSettings(ctx context.Context) (rawSettings, error) {
 	var info struct {
 		Config rawSettings `json:"config"`
 	}
-	if err := b.callAPI(ctx, verbInfo+b.stream(), "", &info); err != nil {
+	if err := b.readAPI(ctx, verbInfo+b.stream(), "", &info); err != nil {
 		return nil, fmt.Errorf("bucket %s: %w", b.cfg.Name, err)
 	}
 	return info.Config, nil

@@ -50,15 +50,18 @@ func (b *Bucket) roundTripUntilResend(ctx context.Context, msg *nats.Msg, resp a
 	return err
 }
 
-// readAPI is callAPI for a request that changes nothing, and so can be repeated after Resend.
+// readAPI is callAPI for a request that changes nothing, and so can be repeated: after Resend, and
+// as [WithReadTimeout] says.
 func (b *Bucket) readAPI(ctx context.Context, verb, req string, resp any) error {
 	for {
-		msg := &nats.Msg{Subject: b.api + verb, Data: []byte(req)}
-		sent := time.Now()
-		err := b.roundTripUntilResend(ctx, msg, resp, b.requestTimeout())
-		if err == nil || IsAPIError(err) {
-			b.writes.noteRead(time.Since(sent))
-		}
+		err := retryRead(ctx, b.requestTimeout(), func(limit time.Duration) error {
+			sent := time.Now()
+			err := b.roundTripUntilResend(ctx, &nats.Msg{Subject: b.api + verb, Data: []byte(req)}, resp, limit)
+			if err == nil || IsAPIError(err) {
+				b.writes.noteRead(time.Since(sent))
+			}
+			return err
+		})
 		if !errors.Is(err, errDropped) {
 			return err
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -41,7 +42,7 @@ func (a *App) Follows(f commandFunc) func(*cobra.Command, []string) error {
 			}
 			stop(syscall.EPIPE)
 		})
-		err := f(ctx, args)
+		err := f(kv.WithReadTimeout(ctx, a.Opts.Timeout), args)
 		if errors.Is(context.Cause(ctx), syscall.EPIPE) {
 			return syscall.EPIPE
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/conn"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -57,7 +58,7 @@ func (a *App) WithStatusConfigAs(ctx context.Context, pid fabric.PID, reconnect 
 func (a *App) ReadStatus(ctx context.Context, cfg status.Config) (*status.Fabric, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
 	defer cancel()
-	f, err := status.Read(ctx, cfg)
+	f, err := status.Read(kv.WithReadTimeout(ctx, a.Opts.Timeout), cfg)
 	if err != nil {
 		return nil, a.OrDoctor(err)
 	}
