@@ -123,7 +123,7 @@ func (c *memberHost) nextLine() (line string) {
 }
 
 // TestLargeFabric joins thousands of members that only renew their leases and follow the views, and logs
-// what that costs. docs/reference/benchmarks.md has the results.
+// what that and a restart of the server cost. docs/reference/benchmarks.md has the results.
 func TestLargeFabric(t *testing.T) {
 	if *largeFabricSize == 0 {
 		t.Skip("SKIPPED: -members says how many members are to join")
@@ -201,10 +201,23 @@ func TestLargeFabric(t *testing.T) {
 		cost("joins", "here one", func() { one = join(t, s.URL(), "one", withLease(*largeLease)) })
 		cost("leaves", "gone one", func() { leave(t, one) })
 	}
-	for _, c := range cohorts {
-		fmt.Fprintln(c.stdin, "memory")
-		t.Log(c.nextLine())
+	logMemoryAndLapses := func() {
+		for _, c := range cohorts {
+			fmt.Fprintln(c.stdin, "memory")
+			t.Log(c.nextLine())
+		}
 	}
+	logMemoryAndLapses()
+
+	stopped := time.Now()
+	s.Stop(0)
+	pause.For(t.Context(), time.Until(stopped.Add(time.Second)))
+	s.Start(0)
+	outage := time.Since(stopped)
+	pause.For(t.Context(), *largeLease)
+	_, server, _ = spent()
+	t.Logf("the server was down for %v, and has used %v of processor time in the %v since", outage.Round(time.Second/10), server, *largeLease)
+	logMemoryAndLapses()
 }
 
 // viewRecordSize returns the size of the stored record that lists the members.

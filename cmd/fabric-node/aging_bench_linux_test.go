@@ -65,18 +65,25 @@ func benchmarkAges(b *testing.B, url string) {
 	}
 }
 
-// benchmarkWeb measures the scrapes of a web process after the first, and its peak of resident memory.
-func benchmarkWeb(b *testing.B, cluster, server string) {
+// startMeasuredWeb runs the command web of -aging.program until the benchmark ends.
+func startMeasuredWeb(b *testing.B, cluster, server string) (addr string, pid int) {
 	if *agingProgram == "" {
 		b.Skip("set -aging.program")
 	}
-	addr := fmt.Sprint("127.0.0.1:", natstest.Must(natstest.FreePort())(b))
+	addr = fmt.Sprint("127.0.0.1:", natstest.Must(natstest.FreePort())(b))
 	web := exec.Command(*agingProgram, "web", "-k", cluster, "-s", server, "--http", addr)
 	natstest.DieWithParent(web)
 	natstest.Check(b, web.Start())
-	defer web.Wait()
-	defer web.Process.Kill()
+	b.Cleanup(func() {
+		web.Process.Kill()
+		web.Wait()
+	})
+	return addr, web.Process.Pid
+}
 
+// benchmarkWeb measures the scrapes of a web process after the first, and its peak of resident memory.
+func benchmarkWeb(b *testing.B, cluster, server string) {
+	addr, pid := startMeasuredWeb(b, cluster, server)
 	scrape := func() (readable bool) {
 		resp, err := http.Get("http://" + addr + "/metrics")
 		if err != nil {
@@ -95,8 +102,11 @@ func benchmarkWeb(b *testing.B, cluster, server string) {
 			b.Error("a scrape could not read the fabric")
 		}
 	}
+	reportPeakMemory(b, pid)
+}
 
-	state := natstest.Must(os.ReadFile(fmt.Sprintf("/proc/%d/status", web.Process.Pid)))(b)
+func reportPeakMemory(b *testing.B, pid int) {
+	state := natstest.Must(os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)))(b)
 	_, peak, _ := strings.Cut(string(state), "VmHWM:")
 	var kiB float64
 	natstest.Must(fmt.Sscan(peak, &kiB))(b)
