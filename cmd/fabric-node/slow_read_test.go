@@ -80,9 +80,9 @@ func inCommandBubble(t *testing.T, test func(t *testing.T, s *natstest.Server)) 
 		node := newAgingFabric(t, fabric.Config{Cluster: "shop"}, nc).member
 		natstest.Must(must(election.New(node, election.Config{Name: "billing"})).Campaign(ctx))(t)
 		natstest.Must(must(lock.New(node, lock.Config{})).Acquire(ctx, "report"))(t)
-		natstest.Check(t, node.CreateMailbox(ctx, "printer"))
+		natstest.Check(t, fabric.CreateMailboxes(ctx, fabric.Config{Cluster: "shop", Conn: s.Connect()}, "printer"))
 		natstest.CreateStream(t, natstest.JetStream(t, nc), jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}})
-		natstest.Must(consume.Join(ctx, node, consume.Config{Stream: "ORDERS", Group: "bills", KeyToken: 2, Partitions: 2}))(t)
+		natstest.Must(consume.Join(ctx, node, consume.Config{Stream: "ORDERS", Group: "bills", KeyToken: 2}))(t)
 		time.Sleep(5 * time.Second)
 		test(t, s)
 	})
@@ -110,7 +110,7 @@ func TestCommandsOutlastSlowReads(t *testing.T) {
 			{"history", "billing"},
 			{"history --at " + time.Now().Format(time.RFC3339), "billing"},
 			{"lock list", "report"},
-			{"lock show report", "report"},
+			{"lock show report", "holds"},
 			{"job list", "livejob"},
 			{"job show livejob", "STARTED"},
 			{"election list", "billing"},
