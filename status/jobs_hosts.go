@@ -148,7 +148,7 @@ func splitSchedule(id string) (schedule, zone string) {
 func (f *Fabric) checkJobHosts(j *Job) {
 	switch {
 	case j.NoHost && j.Result != Running && !f.Stalled: // also if it is overdue, so that the alert lasts
-		fix := "start the job on a host; if it is retired: " + f.command("job delete %s", j.Name)
+		fix := "start the job on a host; if it is retired, delete it with its runs: " + f.command("job delete %s", j.Name)
 		f.addJobProblem(CodeJobNoHost, j, fix, "no host follows the schedule of %s, so it will not run", j.Name)
 	case j.ScheduleConflict:
 		f.addJobProblem(CodeJobScheduleConflict, j, "restart the hosts that differ, with the right schedule and --timezone",
