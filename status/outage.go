@@ -45,7 +45,7 @@ func (r *reader) explainOutage(ctx context.Context, err error) error {
 	return &OutageError{Problem{Code: cause.code, Severity: Critical, Text: cause.text, Fix: cause.fix}, err}
 }
 
-// readOpenRecord reads the record that every bucket has. Its error shows whether there is an outage.
+// readOpenRecord reads the record that every bucket has. Its error shows an outage.
 func (r *reader) readOpenRecord(ctx context.Context) (kv.Entry, error) {
 	return kv.ReadOrDetectOutage(ctx, r.control.NC, func(ctx context.Context) (kv.Entry, error) {
 		return r.bucket.Get(ctx, bucketkey.Open)

@@ -138,7 +138,7 @@ func TestCommandsOutlastSlowReads(t *testing.T) {
 	})
 }
 
-// A long --timeout must not delay the news that JetStream is silent, and a short one ends the retries.
+// --timeout ends the retries, and a long one does not delay the report that JetStream is silent.
 func TestCommandsGiveUpOnSilence(t *testing.T) {
 	inCommandBubble(t, func(t *testing.T, s *natstest.Server) {
 		natstest.Must(s.Connect().Subscribe("$JS.OFF.>", func(*nats.Msg) {}))(t)
