@@ -22,14 +22,13 @@ type recordCache struct {
 	views, elections          *kv.BulkCache
 	jobs, pauses, preemptions *kv.BulkCache
 	followers, overdue        *kv.BulkCache
-	groupClaims, reports      *kv.BulkCache
-	lossRecords               [len(lossRecordKeys)]*kv.BulkCache
+	reports                   *kv.BulkCache
 	departed                  departedClaims
 }
 
 func newRecordCache(b *kv.Bucket) *recordCache {
 	values := func(name string) *kv.BulkCache { return b.Bulk().NewCache(bucketkey.ElectionValue("*", name), nil) }
-	c := &recordCache{
+	return &recordCache{
 		bucket:      b,
 		views:       b.Bulk().NewCache(bucketkey.AllViews, nil),
 		elections:   b.Bulk().NewCache(bucketkey.AllElections, func(e kv.Entry) bool { return !lease.IsDeletedClaim(e) }),
@@ -38,13 +37,8 @@ func newRecordCache(b *kv.Bucket) *recordCache {
 		preemptions: values(electionrecord.PreemptionValue),
 		followers:   b.Bulk().NewCache(bucketkey.JobFollower("*", "*"), nil),
 		overdue:     b.Bulk().NewCache(bucketkey.OverdueWork("*"), nil),
-		groupClaims: b.Bulk().NewCache(bucketkey.AllGroupClaims, nil),
 		reports:     b.Bulk().NewCache(consumerecord.ReportKey("*", "*"), nil),
 	}
-	for i, keyOf := range lossRecordKeys {
-		c.lossRecords[i] = b.Bulk().NewCache(keyOf("*"), nil)
-	}
-	return c
 }
 
 // listInScope reads the records that processes store about the jobs or groups in the scope. cache

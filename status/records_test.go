@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
@@ -18,39 +17,32 @@ import (
 // A scrape of the metrics is a Read through a node. There are too few records for a bulk read, so
 // each one that is fetched again takes a request.
 func TestRepeatedReadFetchesOnlyChanges(t *testing.T) {
-	for _, c := range []struct {
-		kind  string
-		add   func(t *testing.T, node *fabric.Node, name string)
-		count func(*status.Fabric) int
-	}{
-		{"jobs with a follower", followDaily, func(f *status.Fabric) int { return len(f.Jobs) }},
-		{"consumer groups", reportOnGroup, func(f *status.Fabric) int { return len(f.Streams) }},
-	} {
-		natstest.RunBubble(t, c.kind, func(t *testing.T, s *natstest.Server) {
-			member, observer := join(t, s.Link(), "a"), join(t, s.Link(), "web", passive)
-			nc := inside.Host(observer).Control
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		member, observer := join(t, s.Link(), "a"), join(t, s.Link(), "web", passive)
+		nc := inside.Host(observer).Control
 
-			const batch = 20 // more than are simply read
-			var requests [2]uint64
-			for round := range requests {
-				for i := range batch {
-					c.add(t, member, fmt.Sprint("name-", round, "-", i))
-				}
-				time.Sleep(3 * time.Second)
-				f := natstest.Must(status.Read(t.Context(), status.Config{Node: observer}))(t)
-				if got, want := c.count(f), (round+1)*batch; got != want {
-					t.Fatalf("Read found %d %s, want %d", got, c.kind, want)
-				}
+		const batch = 20 // more than are simply read
+		var requests [2]uint64
+		for round := range requests {
+			for i := range batch {
+				name := fmt.Sprint("name-", round, "-", i)
+				followDaily(t, member, name)
+				report(t, inside.Host(member).Control, consumerecord.Report{PID: "departed", Inc: 1, Group: name, Stream: "ORDERS"})
+			}
+			time.Sleep(3 * time.Second)
+			f := natstest.Must(status.Read(t.Context(), status.Config{Node: observer}))(t)
+			if got, want := len(f.Jobs), (round+1)*batch; got != want {
+				t.Fatalf("Read found %d jobs, want %d", got, want)
+			}
 
-				before := nc.Stats().OutMsgs
-				natstest.Must(status.Read(t.Context(), status.Config{Node: observer}))(t)
-				requests[round] = nc.Stats().OutMsgs - before
-			}
-			if requests[1] > requests[0] {
-				t.Errorf("a repeated Read of %d takes %d requests, want %d as for %d", 2*batch, requests[1], requests[0], batch)
-			}
-		})
-	}
+			before := nc.Stats().OutMsgs
+			natstest.Must(status.Read(t.Context(), status.Config{Node: observer}))(t)
+			requests[round] = nc.Stats().OutMsgs - before
+		}
+		if requests[1] > requests[0] {
+			t.Errorf("a repeated Read of %d names takes %d requests, want %d as for %d", 2*batch, requests[1], requests[0], batch)
+		}
+	})
 }
 
 // followDaily follows the schedule of a job until the test ends.
@@ -60,10 +52,4 @@ func followDaily(t *testing.T, node *fabric.Node, name string) {
 		return job.Each(t.Context(), election.Every(24*time.Hour), func(context.Context, *election.Term, time.Time) error { return nil })
 	})
 	t.Cleanup(func() { <-ended })
-}
-
-// reportOnGroup makes the node look like the only member of a consumer group.
-func reportOnGroup(t *testing.T, node *fabric.Node, name string) {
-	natstest.Must(balance.Join(t.Context(), node, balance.Config{Group: name, Partitions: 1}))(t)
-	report(t, inside.Host(node).Control, consumerecord.Report{PID: string(node.PID()), Inc: node.Incarnation(), Group: name, Stream: "ORDERS"})
 }

@@ -19,8 +19,8 @@ import (
 
 var largeBucketJobs = flag.Int("bucket.jobs", 20_000, "how many jobs BenchmarkLargeBucket stores, each of which has five keys")
 
-// BenchmarkLargeBucket monitors a fabric in which three processes follow many daily jobs. One job is
-// real, and the records of the others are copies.
+// BenchmarkLargeBucket monitors a fabric in which three processes follow many daily jobs. One job
+// is real, and the records of the others are copies.
 //
 //	go test ./cmd/fabric-node -run '^$' -bench LargeBucket -benchtime 3x -aging.program /path/to/fabric-node
 func BenchmarkLargeBucket(b *testing.B) {

@@ -21,11 +21,13 @@ import (
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/lock"
 )
 
-// A busyJetStream delays the first of all equal requests that a command sends to JetStream.
+// A busyJetStream delays the first of all equal requests that a command sends to JetStream. It
+// exempts the two small reads whose timeout counts as an outage.
 type busyJetStream struct {
 	link *natstest.Link
 
@@ -52,7 +54,8 @@ func (b *busyJetStream) delayOf(m *nats.Msg) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	request := m.Subject + " " + string(m.Data)
-	if b.seen[request] {
+	detectsOutage := m.Subject == "$JS.SLO.INFO" || strings.HasSuffix(request, "_production."+bucketkey.Open+`"}`)
+	if b.seen[request] || detectsOutage {
 		return 0
 	}
 	b.seen[request] = true

@@ -182,15 +182,6 @@ func (h *History) joinPages(ctx context.Context, all []Past) error {
 // read sends the direct get req to the history, which replies with one message for each record and
 // a final status message.
 func (h *History) read(ctx context.Context, req any) (all []Past, pending int, err error) {
-	err = retryRead(ctx, 2*minRequestTimeout, func(limit time.Duration) (err error) {
-		all, pending, err = h.readOnce(ctx, req, limit)
-		return err
-	})
-	return all, pending, err
-}
-
-// readOnce is one attempt of read. limit is the timeout of each message.
-func (h *History) readOnce(ctx context.Context, req any, limit time.Duration) (all []Past, pending int, err error) {
 	data, err := json.Marshal(req)
 	if err != nil {
 		return nil, 0, err
@@ -206,7 +197,7 @@ func (h *History) readOnce(ctx context.Context, req any, limit time.Duration) (a
 		return nil, 0, err
 	}
 	for {
-		try, cancel := context.WithTimeout(ctx, limit)
+		try, cancel := context.WithTimeout(ctx, max(2*minRequestTimeout, readTimeoutOf(ctx)))
 		m, err := sub.NextMsgWithContext(try)
 		cancel()
 		if err != nil {

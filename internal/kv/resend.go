@@ -53,16 +53,20 @@ func (b *Bucket) roundTripUntilResend(ctx context.Context, msg *nats.Msg, resp a
 // readAPI is callAPI for a request that changes nothing, and so can be repeated: after Resend, and
 // as [WithReadTimeout] says.
 func (b *Bucket) readAPI(ctx context.Context, verb, req string, resp any) error {
-	for {
-		err := retryRead(ctx, b.requestTimeout(), func(limit time.Duration) error {
-			sent := time.Now()
-			err := b.roundTripUntilResend(ctx, &nats.Msg{Subject: b.api + verb, Data: []byte(req)}, resp, limit)
-			if err == nil || IsAPIError(err) {
-				b.writes.noteRead(time.Since(sent))
-			}
-			return err
-		})
-		if !errors.Is(err, errDropped) {
+	deadline := time.Now().Add(readTimeoutOf(ctx))
+	for limit := b.requestTimeout(); ; {
+		msg := &nats.Msg{Subject: b.api + verb, Data: []byte(req)}
+		sent := time.Now()
+		err := b.roundTripUntilResend(ctx, msg, resp, limit)
+		if err == nil || IsAPIError(err) {
+			b.writes.noteRead(time.Since(sent))
+		}
+		switch {
+		case errors.Is(err, errDropped):
+			limit = b.requestTimeout()
+		case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil && time.Now().Before(deadline):
+			limit = min(2*limit, time.Until(deadline)) // so that a read succeeds even if it is always slow
+		default:
 			return err
 		}
 	}

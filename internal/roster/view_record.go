@@ -2,7 +2,6 @@ package roster
 
 import (
 	"bytes"
-	"cmp"
 	"compress/flate"
 	"encoding/base64"
 	"encoding/json"
@@ -51,25 +50,13 @@ func (v *View) unpack() error {
 	return err
 }
 
-// parseViewHead returns a view that has only the key, the epoch and the token, from the beginning
-// of its record. Every release writes those before the members. It reports false if one is missing.
+// parseViewHead decodes the beginning of a record, up to the coordinator's PID. The result has only
+// the key, the epoch and the token. It reports false if those do not come first.
 func parseViewHead(head []byte) (*View, bool) {
 	v := new(View)
-	missing := map[string]any{"key": &v.Key, "epoch": &v.Epoch, "token": &v.Token}
-	d := json.NewDecoder(bytes.NewReader(head))
-	if start, _ := d.Token(); start != json.Delim('{') {
-		return nil, false
-	}
-
-	for len(missing) > 0 {
-		token, _ := d.Token()
-		name, isField := token.(string)
-		if !isField || d.Decode(cmp.Or[any](missing[name], new(json.RawMessage))) != nil {
-			return nil, false
-		}
-		delete(missing, name)
-	}
-	return v, d.More() // otherwise the last number may have been cut short
+	fields, _, found := bytes.Cut(head, []byte(`,"pid":`))
+	err := json.Unmarshal([]byte(string(fields)+"}"), v)
+	return v, found && err == nil && v.Epoch != 0 && v.Token != 0
 }
 
 func compress(data []byte) []byte {

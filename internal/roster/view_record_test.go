@@ -105,8 +105,8 @@ func TestUnpackIsBounded(t *testing.T) {
 func TestParseViewHead(t *testing.T) {
 	for _, record := range []string{
 		string(natstest.Must((&View{Key: "v.x", Epoch: 12, Token: 345}).encodeRecord())(t)),
-		`{"key":"v.x","epoch":12,"token":345,"members":[{"pid":"a"}]}`,
-		`{"later":{"epoch":1},"token":345, "epoch":12,"key":"v.x","nonce":""}`,
+		`{"key":"v.x","epoch":12,"token":345,"pid":"a","members":[{"pid":"a"}]}`,
+		`{"later":{"epoch":1},"token":345, "epoch":12,"key":"v.x","pid":"a","nonce":""}`,
 	} {
 		if _, ok := parseViewHead([]byte(record[:len(record)-3])); !ok {
 			t.Errorf("the head of %s identifies no view", record)
