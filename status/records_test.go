@@ -39,8 +39,9 @@ func TestRepeatedReadFetchesOnlyChanges(t *testing.T) {
 			natstest.Must(status.Read(t.Context(), status.Config{Node: observer}))(t)
 			requests[round] = nc.Stats().OutMsgs - before
 		}
-		if requests[1] > requests[0] {
-			t.Errorf("a repeated Read of %d names takes %d requests, want %d as for %d", 2*batch, requests[1], requests[0], batch)
+		const uncachedPerGroup = 3 // its audit, dismissal and reset
+		if limit := requests[0] + uncachedPerGroup*batch; requests[1] > limit {
+			t.Errorf("a repeated Read of %d names takes %d requests, want at most %d", 2*batch, requests[1], limit)
 		}
 	})
 }
