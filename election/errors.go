@@ -21,8 +21,9 @@ var (
 	// ErrResigned is the cause of a term's end after Resign, after Lead's function has returned, or when
 	// the node leaves.
 	ErrResigned = errors.New("election: term resigned")
-	// ErrHandOver is the cause of a term's end after Transfer, or after a request from another process.
-	// After a request, the leader keeps the claim until it has stopped its work and resigned.
+	// ErrHandOver is the cause of a term's end after Transfer, after a request from another
+	// process, or when [FenceStream] finds no responder. In the last two cases, the leader keeps
+	// the claim until it has stopped its work and resigned.
 	ErrHandOver = errors.New("election: term handed over")
 	// ErrNoCandidate means that the process that should take over is not a candidate, or that there is
 	// none.
