@@ -114,27 +114,18 @@ func TestFenceStreamCountsOnlyConsecutiveNoResponders(t *testing.T) {
 	})
 }
 
-// The stream's API is reachable but its subjects are not, as when an account imports only the API.
-func TestFenceStreamHandsOverIfItsSubjectHasNoResponder(t *testing.T) {
+func TestFenceStreamSaysThatItHasHandedOver(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		js, _ := createOrdersStream(t, s.Connect())
 		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
 		defer resign(t, term)
 
-		err := fencingWork(unansweredPublisher{js})(within(t, time.Minute), term)
-		for _, want := range []error{election.ErrFenced, election.ErrHandOver, jetstream.ErrNoStreamResponse} {
+		err := fencingWork(hubClient(t, s.Connect()))(within(t, time.Minute), term)
+		for _, want := range []error{election.ErrFenced, election.ErrHandOver, nats.ErrNoResponders} {
 			if !errors.Is(err, want) {
 				t.Errorf("FenceStream = %v, want it to wrap %v", err, want)
 			}
 		}
 	})
-}
-
-// An unansweredPublisher publishes to a subject without a stream.
-type unansweredPublisher struct{ jetstream.JetStream }
-
-func (p unansweredPublisher) PublishMsg(ctx context.Context, _ *nats.Msg, opts ...jetstream.PublishOpt) (*jetstream.PubAck, error) {
-	return p.JetStream.PublishMsg(ctx, &nats.Msg{Subject: "nowhere"}, opts...)
 }
 
 // A stream that was fenced once is no mistake in the settings, so its outage does not end the term.
