@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -36,7 +37,8 @@ func ListSkipped(ctx context.Context, node *fabric.Node, cfg Config) (seqs []uin
 }
 
 // RetrySkipped does what [RetryMessage] does for all messages that [ListSkipped] returns and that the stream still has. The
-// messages of one key are redelivered in their order. A message that fails is skipped again.
+// messages of one key are redelivered in their order. A message that fails is skipped again. If the stream has
+// deleted some of them, that is not an error, and cfg.Logger gets a warning with their number.
 //
 // RetrySkipped returns when all attempts are over, with their number. If ctx is canceled first, the error wraps [ErrPending].
 // Up to 50 requests then remain with the group; call RetrySkipped again for the other messages. If the group has skipped
@@ -45,6 +47,7 @@ func RetrySkipped(ctx context.Context, node *fabric.Node, cfg Config) (retried i
 	defer inside.Host(node).Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
 
 	var requests []consumerecord.Request
+	var listed int
 	var unlistedUpTo uint64
 	err = retryAdminStep(ctx, node, func() error {
 		progress, done, err := readProgressOfStream(ctx, node, cfg)
@@ -52,10 +55,16 @@ func RetrySkipped(ctx context.Context, node *fabric.Node, cfg Config) (retried i
 			return err
 		}
 		defer done()
+		listed = len(progress.skipped())
 		unlistedUpTo = progress.unlistedUpTo
 		requests, err = progress.requestsForSkipped(ctx)
 		return err
 	})
+	if deleted := listed - len(requests); err == nil && deleted > 0 {
+		log := cmp.Or(cfg.Logger, inside.Host(node).Logger)
+		log.Warn("the stream has deleted skipped messages, so they cannot be retried; "+
+			"if the group has dead letters, publish the messages again from those", "group", cfg.Group, "deleted", deleted)
+	}
 	if err == nil {
 		retried, err = submitInOrder(ctx, node, cfg.Group, requests)
 	}

@@ -14,6 +14,31 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
+// A script that repeats retry --all keeps its exit code, but the operator learns what is gone.
+func TestRetryAllCountsDeletedMessages(t *testing.T) {
+	natstest.Gate(t)
+	t.Parallel()
+	s := natstest.Start(t)
+	js := natstest.JetStream(t, s.Connect())
+	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}})
+	for _, customer := range []string{"ada", "bob", "eve"} {
+		natstest.Must(js.Publish(t.Context(), "orders."+customer, nil))(t)
+	}
+
+	cfg := consume.Config{Stream: "ORDERS", Group: "bills", KeyToken: 2, Attempts: 1}
+	c := natstest.Must(consume.Join(t.Context(), joinShop(t, s.URL(), "worker"), cfg))(t)
+	go c.Handle(t.Context(), func(context.Context, *consume.Message) error { return errors.New("no database") })
+	untilPrinted(t, `"skipped":\[1,2,3\]`, "consumer", "show", "bills", "-o", "ndjson", "-k", "shop", "-s", s.URL())
+
+	shop, stream := inShop(t, s.URL()), natstest.Stream(t, js, "ORDERS")
+	natstest.Check(t, stream.DeleteMsg(t.Context(), 1))
+	natstest.Check(t, stream.DeleteMsg(t.Context(), 3))
+	shop(exit.OK, "consumer retry bills --all --timeout 1m").stderr("retried 1 skipped message", "deleted=2")
+
+	natstest.Check(t, stream.Purge(t.Context()))
+	shop(exit.OK, "consumer retry bills --all --timeout 1m").stderr("retried 0 skipped messages", "deleted=3")
+}
+
 func TestConsumerVerbs(t *testing.T) {
 	natstest.Gate(t)
 	t.Parallel()
