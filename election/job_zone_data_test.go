@@ -32,6 +32,7 @@ func (h *jobHosts) followSchedule(pid string, s election.Schedule) *jobHost {
 
 // The host "early" is due on the minute, and the host "late" some seconds after it.
 func TestHostsWithDifferentTimeZoneData(t *testing.T) {
+	natstest.Gate(t)
 	const early, late = zoneSchedule(0), zoneSchedule(20 * time.Second)
 	both := func(h *jobHosts) {
 		h.followSchedule("early", early)
