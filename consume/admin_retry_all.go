@@ -1,7 +1,6 @@
 package consume
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -38,7 +37,7 @@ func ListSkipped(ctx context.Context, node *fabric.Node, cfg Config) (seqs []uin
 
 // RetrySkipped does what [RetryMessage] does for all messages that [ListSkipped] returns and that the stream still has. The
 // messages of one key are redelivered in their order. A message that fails is skipped again. If the stream has
-// deleted some of them, that is not an error, and cfg.Logger gets a warning with their number.
+// deleted some of them, that is not an error, and the node logs a warning with their number.
 //
 // RetrySkipped returns when all attempts are over, with their number. If ctx is canceled first, the error wraps [ErrPending].
 // Up to 50 requests then remain with the group; call RetrySkipped again for the other messages. If the group has skipped
@@ -61,8 +60,7 @@ func RetrySkipped(ctx context.Context, node *fabric.Node, cfg Config) (retried i
 		return err
 	})
 	if deleted := listed - len(requests); err == nil && deleted > 0 {
-		log := cmp.Or(cfg.Logger, inside.Host(node).Logger)
-		log.Warn("the stream has deleted skipped messages, so they cannot be retried; "+
+		inside.Host(node).Logger.Warn("the stream has deleted skipped messages, so they cannot be retried; "+
 			"if the group has dead letters, publish the messages again from those", "group", cfg.Group, "deleted", deleted)
 	}
 	if err == nil {

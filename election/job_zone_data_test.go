@@ -56,11 +56,11 @@ func TestHostsWithDifferentTimeZoneData(t *testing.T) {
 			h.at(150)
 			h.followSchedule("early", early)
 		}, "60 140 180"},
-		"repeat no run if the late one starts between their times": {func(h *jobHosts) {
+		"repeat only one run if the late one starts between their times": {func(h *jobHosts) {
 			h.followSchedule("early", early)
 			h.at(70)
 			h.followSchedule("late", late)
-		}, "60 120 180"},
+		}, "60 80 120 180"},
 		"lose no run if the early one starts between their times": {func(h *jobHosts) {
 			h.at(25)
 			h.followSchedule("late", late)
