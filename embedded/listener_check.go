@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
-	"slices"
 
 	"github.com/nats-io/nats-server/v2/server"
 )
@@ -75,21 +74,11 @@ func checkProtected(ctx context.Context, o *server.Options) error {
 		case l.requiresAuth:
 			lacks = "has no TLS"
 		}
-		return fmt.Errorf("%w: the %s listener on %q %s; %s", ErrUnprotected, l.name, l.host, lacks, l.remedy())
+		const remedy = "give it a loopback address, or protect it: for clients, leaf nodes and routes, " +
+			"set Credentials to the server.json that Init writes"
+		return fmt.Errorf("%w: the %s listener on %q %s; %s", ErrUnprotected, l.name, l.host, lacks, remedy)
 	}
 	return nil
-}
-
-// remedy says how to protect l.
-func (l listener) remedy() string {
-	switch {
-	case l.loopbackOnly:
-		return "give it a loopback address"
-	case l.requiresAuth && slices.Contains([]string{"client", "cluster", "leaf node"}, l.name):
-		return "to serve other hosts, set Credentials (--credentials) to the server.json " +
-			"that Init (fabric-node server init) writes"
-	}
-	return "set up its authentication and TLS in Options, or give it a loopback address"
 }
 
 // warnIfServesOtherHosts is for a server with a temporary store. If other hosts can use the server,

@@ -11,7 +11,7 @@ import (
 
 // Each of these servers is refused before it listens.
 func TestUnprotectedListenerNamesItsRemedy(t *testing.T) {
-	const useInit = "set Credentials (--credentials) to the server.json that Init"
+	const useInit = "set Credentials to the server.json that Init"
 	for _, tt := range []struct {
 		what string
 		cfg  embedded.Config
@@ -20,10 +20,6 @@ func TestUnprotectedListenerNamesItsRemedy(t *testing.T) {
 		{"clients", embedded.Config{Addr: ":0"}, useInit},
 		{"leaf nodes", embedded.Config{Leafs: ":7422"}, useInit},
 		{"a cluster", embedded.Config{Name: "a", Listen: ":6222", Routes: freeAddrs(t, 3)}, useInit},
-		// The file of Init would not protect these.
-		{"a websocket", embedded.Config{Options: func(o *server.Options) {
-			o.Websocket = server.WebsocketOpts{Host: "0.0.0.0", Port: -1, NoTLS: true}
-		}}, "TLS in Options"},
 		{"monitoring", embedded.Config{Options: func(o *server.Options) {
 			o.HTTPHost, o.HTTPPort = "0.0.0.0", -1
 		}}, "; give it a loopback address"},

@@ -20,7 +20,7 @@ import (
 // of them fetched the whole list, the cost would grow with the square of their number, and in a
 // fabric of thousands the renewals would wait behind those reads until the leases expire.
 func TestRestartCostGrowsLinearly(t *testing.T) {
-	natstest.Gate(t)
+	natstest.GateInFakeTime(t)
 	const few, many = 40, 120
 	small, large := measureRestart(t, few), measureRestart(t, many)
 	t.Logf("each of %d members: %+v; each of %d: %+v", few, small, many, large)
