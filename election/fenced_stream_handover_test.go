@@ -73,6 +73,10 @@ func TestWorkOutlastsAStreamWithoutResponders(t *testing.T) {
 			_, err := e.Once(ctx, time.Hour, f)
 			return err
 		}},
+		"RunNow": {run: func(ctx context.Context, e *election.Election, f work) error {
+			_, err := e.RunNow(ctx, f)
+			return err
+		}},
 	} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			createOrdersStream(t, s.Connect())

@@ -55,3 +55,21 @@ func TestLastTimeOfAScheduleIsFinished(t *testing.T) {
 		})
 	}
 }
+
+// No later time ends the retries of the last one, so MaxLate must.
+func TestRetryOfTheLastTimeExpires(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		cfg := election.Config{Attempts: 3, Backoff: 5 * time.Second, MaxLate: time.Minute}
+		h := newJobHosts(t, s, cfg, workFor(2, errDiskFull))
+		defer h.stopAll()
+		schedule := singleTime(h.midnight.Add(10 * time.Second))
+		h.followSchedule("a", schedule)
+		h.at(13)
+		h.stopAll()
+
+		h.at(200)
+		h.followSchedule("b", schedule)
+		h.at(230)
+		h.expectStarts("10")
+	})
+}

@@ -108,3 +108,35 @@ func TestScheduleThatChangesUnderOneNameKeepsRunning(t *testing.T) {
 		h.expectStarts("65 665 720")
 	})
 }
+
+// A listedSchedule is due at the times in its settings, which change while the process runs.
+type listedSchedule struct{ times atomic.Pointer[[]time.Time] }
+
+func (s *listedSchedule) String() string { return "the times in the settings" }
+
+func (s *listedSchedule) Next(t time.Time) time.Time {
+	for _, due := range *s.times.Load() {
+		if due.After(t) {
+			return due
+		}
+	}
+	return time.Time{}
+}
+
+// No time zone shifts by more than two hours, so a time that long after a run is not another host's.
+func TestTimeThatIsAddedToAScheduleRuns(t *testing.T) {
+	natstest.Gate(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		h := newJobHosts(t, s, election.Config{}, workFor(0, nil))
+		defer h.stopAll()
+		first, added, last := h.midnight.Add(time.Minute), h.midnight.Add(130*time.Minute), h.midnight.Add(24*time.Hour)
+		var schedule listedSchedule
+		schedule.times.Store(&[]time.Time{first, last})
+		h.followSchedule("a", &schedule)
+
+		h.at(120)
+		schedule.times.Store(&[]time.Time{first, added, last})
+		h.at(7810)
+		h.expectStarts("60 7800")
+	})
+}
