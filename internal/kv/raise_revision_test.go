@@ -87,6 +87,46 @@ func TestMoveStartsOverAfterAReconnect(t *testing.T) {
 	})
 }
 
+// Behind a leaf node, a server can crash and lose unsynced copies while our connection stays up.
+// The move sees only a request without a reply, and then a stream whose last revision is too low.
+func TestMoveStartsOverIfItsTargetHasLostCopies(t *testing.T) {
+	for _, tt := range []struct{ target, lastCopy string }{
+		{target: "fab_f_production_move", lastCopy: "._staged.c.e.job"},
+		{target: "KV_fab_f_production", lastCopy: "._refill.c.e.job"},
+	} {
+		for unanswered, subject := range map[string]string{"a read": "STREAM.MSG.GET.", "a write": "$KV."} {
+			natstest.RunBubble(t, unanswered+" for "+tt.target, func(t *testing.T, s *natstest.Server) {
+				f := newMovedFabric(t, s.Connect(), "f", 1)
+				var starts atomic.Int64
+				var copied, crashed, reported bool // only the relay uses these
+				s.RelayAPI(func(m *nats.Msg) (taken bool) {
+					switch {
+					case readsFirstRecord(m.Data):
+						starts.Add(1)
+					case !copied:
+						copied = strings.HasSuffix(m.Subject, tt.lastCopy)
+					case !crashed:
+						crashed = strings.Contains(m.Subject, subject)
+						return crashed
+					case !reported && strings.HasSuffix(m.Subject, "STREAM.INFO."+tt.target):
+						reported = true
+						return m.Respond([]byte(`{"state":{"last_seq":1}}`)) == nil
+					}
+					return false
+				})
+
+				b := f.handle(t, s.Connect(), func(cfg *kv.Config) { cfg.Domain = natstest.RelayDomain })
+				ctx := kv.WithReadTimeout(within(t, moveTimeout), time.Minute) // as in a command
+				natstest.Must(b.RaiseRevision(ctx, f.minRev, false))(t)
+				if got := starts.Load(); got != 3 {
+					t.Errorf("a copy began %d times, want 3", got)
+				}
+				f.checkMoved(t)
+			})
+		}
+	}
+}
+
 func TestMoveDescribesItsProgressInRecords(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		f := newMovedFabric(t, s.Connect(), "f", 1)
@@ -94,7 +134,7 @@ func TestMoveDescribesItsProgressInRecords(t *testing.T) {
 		ctx := progress.WithSteps(within(t, moveTimeout), func(step string) { steps = append(steps, step) })
 		natstest.Must(f.handle(t, f.nc).RaiseRevision(ctx, f.minRev, false))(t)
 
-		for _, want := range []string{"copied 2 of 8 records out of the bucket", "records into the new bucket"} {
+		for _, want := range []string{"copied 2 records out of the bucket", "records into the new bucket"} {
 			if !slices.ContainsFunc(steps, func(step string) bool { return strings.Contains(step, want) }) {
 				t.Errorf("the steps are %q, want one with %q", steps, want)
 			}

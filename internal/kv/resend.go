@@ -54,19 +54,15 @@ func (b *Bucket) roundTripUntilResend(ctx context.Context, msg *nats.Msg, resp a
 // as [WithReadTimeout] says.
 func (b *Bucket) readAPI(ctx context.Context, verb, req string, resp any) error {
 	deadline := time.Now().Add(readTimeoutOf(ctx))
-	for limit := b.requestTimeout(); ; {
+	for {
 		msg := &nats.Msg{Subject: b.api + verb, Data: []byte(req)}
 		sent := time.Now()
-		err := b.roundTripUntilResend(ctx, msg, resp, limit)
+		err := b.roundTripUntilResend(ctx, msg, resp, b.requestTimeout())
 		if err == nil || IsAPIError(err) {
 			b.writes.noteRead(time.Since(sent))
 		}
-		switch {
-		case errors.Is(err, errDropped):
-			limit = b.requestTimeout()
-		case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil && time.Now().Before(deadline):
-			limit = min(2*limit, time.Until(deadline)) // so that a read succeeds even if it is always slow
-		default:
+		mayRetry := errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil && time.Now().Before(deadline)
+		if !errors.Is(err, errDropped) && !mayRetry {
 			return err
 		}
 	}
