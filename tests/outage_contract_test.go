@@ -147,6 +147,7 @@ func (c *outageCell) downDuring() context.Context {
 }
 
 func (c *outageCell) endedContext() context.Context {
+	c.link.DelayHandshake(outageRoundTrip) // otherwise a new connection could win the race too
 	ctx, cancel := context.WithCancel(c.t.Context())
 	cancel()
 	return ctx
