@@ -94,8 +94,8 @@ func (r *Receiver) inheritAttempts(meta *nats.MsgMetadata, batch *inBatch) pastA
 	case errors.Is(err, errReplaced): // the stored attempt may be the successor's, and still run
 		return pastAttempts{}
 	case errors.Is(err, kv.ErrNoLeader), errors.Is(err, kv.ErrBusy):
-		// This is an outage, which must cost no attempt. The server's count is not needed either: no
-		// process joins while the bucket takes no writes, so a later one can store its attempt.
+		// This is an outage, which must cost no attempt, and a later process can store its own. If
+		// the key stayed busy for good, crashes would go uncounted, but no cause for that is known.
 		return past
 	case isPermanentBucketError(err), kv.IsAPIError(err): // such as a full bucket, which may last
 		return countingDeliveries(stored, deliveries)
