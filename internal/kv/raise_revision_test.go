@@ -127,6 +127,51 @@ func TestMoveStartsOverIfItsTargetHasLostCopies(t *testing.T) {
 	}
 }
 
+// A call that resumes a move has stored no copy itself, but relies on the state that it has stored.
+func TestResumedMoveStartsOverIfItsStateIsLost(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		f := newMovedFabric(t, s.Connect(), "f", 1)
+		ctx, kill := context.WithCancel(t.Context())
+		defer kill()
+		interrupted := tappedBy(s)(func(written []byte) {
+			if bytes.Contains(written, []byte("first_seq")) && bytes.Contains(written, []byte(`"owner"`)) {
+				kill() // the staging stream is complete
+			}
+		})
+		if _, err := f.handle(t, interrupted).RaiseRevision(ctx, f.minRev, false); err == nil {
+			t.Fatal("the move was not interrupted")
+		}
+
+		const readBeforeDeletion = 3 // taking over reads the state twice
+		var stateReads int           // only the relay uses it
+		var reported atomic.Bool
+		afterReport := make(chan string, 1) // capacity 1: later subjects are dropped
+		s.RelayAPI(func(m *nats.Msg) (taken bool) {
+			switch {
+			case reported.Load():
+				select {
+				case afterReport <- m.Subject:
+				default:
+				}
+			case stateReads == readBeforeDeletion:
+				reported.Store(true)
+				return m.Respond([]byte(`{"state":{"last_seq":1}}`)) == nil
+			case strings.HasSuffix(m.Subject, "MSG.GET."+f.name+"_move") && bytes.Contains(m.Data, []byte("last_by_subj")):
+				stateReads++
+				return stateReads == readBeforeDeletion
+			}
+			return false
+		})
+
+		b := f.handle(t, s.Connect(), func(cfg *kv.Config) { cfg.Domain = natstest.RelayDomain })
+		natstest.Must(b.RaiseRevision(within(t, moveTimeout), f.minRev, false))(t)
+		if got := natstest.Await(t, "a request", afterReport); !strings.Contains(got, "STREAM.INFO.") {
+			t.Errorf("after the loss, the move sent %s, want it to start over with STREAM.INFO", got)
+		}
+		f.checkMoved(t)
+	})
+}
+
 func TestMoveDescribesItsProgressInRecords(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		f := newMovedFabric(t, s.Connect(), "f", 1)
