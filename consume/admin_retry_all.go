@@ -35,9 +35,9 @@ func ListSkipped(ctx context.Context, node *fabric.Node, cfg Config) (seqs []uin
 	return seqs, nil
 }
 
-// RetrySkipped does what [RetryMessage] does for all messages that [ListSkipped] returns and that the stream still has. The
-// messages of one key are redelivered in their order. A message that fails is skipped again. If the stream has
-// deleted some of them, that is not an error, and the node logs a warning with their number.
+// RetrySkipped does what [RetryMessage] does for all messages that [ListSkipped] returns. The
+// messages of one key are redelivered in their order, and one that fails is skipped again. Messages
+// that the stream has deleted are no error, but the node logs a warning with their number.
 //
 // RetrySkipped returns when all attempts are over, with their number. If ctx is canceled first, the error wraps [ErrPending].
 // Up to 50 requests then remain with the group; call RetrySkipped again for the other messages. If the group has skipped

@@ -17,7 +17,7 @@ import (
 // there under the usual ones. So only a move can write to it. Every release checks the subjects
 // before it opens a bucket, so no process can join either.
 //
-// The transform stays for good. A replica applies it when it stores a message, with the settings
+// The transform is never removed. A replica applies it when it stores a message, with the settings
 // that it has then, and that is long after the move if it lags or replays its log after a crash.
 // No release compares the transform, and it matches no key of the fabric.
 

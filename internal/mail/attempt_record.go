@@ -160,7 +160,7 @@ func (e attemptEntry) attemptsOf(i int) (n int, done bool) {
 	return digit + e.TriedMore[i], e.Tried[i] == doneMarker
 }
 
-// entry returns what the next process must know about b. The current delivery of a held message counts
+// entry returns what the next process must know about b. A held message's current delivery counts
 // as an attempt, unless givenBack is set or the message is postponed. The caller holds r.mu.
 func (b *inBatch) entry(givenBack bool) attemptEntry {
 	attemptsOf := func(i int) (n int, done bool) {

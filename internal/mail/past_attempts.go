@@ -95,7 +95,7 @@ func (r *Receiver) inheritAttempts(meta *nats.MsgMetadata, batch *inBatch) pastA
 		return pastAttempts{}
 	case errors.Is(err, kv.ErrNoLeader), errors.Is(err, kv.ErrBusy):
 		// This is an outage, which must cost no attempt, and a later process can store its own. If
-		// the key stayed busy for good, crashes would go uncounted, but no cause for that is known.
+		// the key were always busy, crashes would go uncounted, but no cause for that is known.
 		return past
 	case isPermanentBucketError(err), kv.IsAPIError(err): // such as a full bucket, which may last
 		return countingDeliveries(stored, deliveries)

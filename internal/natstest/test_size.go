@@ -46,8 +46,9 @@ func Gate(t testing.TB) {
 	}
 }
 
-// GateInFakeTime is [Gate] for a test of the package tests that measures no real time. .ci/run finds
-// such tests by this call, and runs them beside the library's. The rest of that package runs alone.
+// GateInFakeTime is [Gate] for a test of the package tests that measures no real time. .ci/run
+// finds such tests by this call, and runs them beside the library's. The rest of that package runs
+// alone.
 func GateInFakeTime(t testing.TB) {
 	t.Helper()
 	Gate(t)

@@ -27,7 +27,7 @@ func (d *doctor) checkRecords(ctx context.Context) {
 		now = time.Now()
 	}
 
-	// Misplaced records are found by their keys, because reading a long one would wait for its pages.
+	// Misplaced records are found by key, because reading a long one would wait for its pages.
 	misplaced, err := d.bucket.Keys(ctx, kv.MisplacedKeys)
 	if len(misplaced) > 0 {
 		// The transform of a later move would apply a deletion to the real key.
