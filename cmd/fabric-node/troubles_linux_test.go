@@ -112,7 +112,7 @@ var troubles = slices.Concat([]trouble{{
 		return func() { os.Remove(filler); n.s.Restart() }
 	},
 	problems: `^NATS does not accept writes: its disk is full or faulty > 2 members have had no lease for \w+ > billing has no leader > 2 of the 2 indices`,
-	doctor:   2, finding: `critical +fabric +NATS does not accept writes: its disk is full.*\n((ok|critical|warning +[^m ]| ).*\n)*$`, // and no warning about members
+	doctor:   2, finding: `critical +fabric +NATS does not accept writes: its disk is full.*\n((ok|advice|critical|warning +[^m ]| ).*\n)*$`, // and no warning about members
 	alerts: "nats_writes_hang", history: `(?s)2 members had no lease for .*full disk\nbilling has no leader: the lease of web-1 expired`,
 }, {
 	name: "storage limit", inCI: true,
