@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // lossLogInterval limits how often a member logs that messages are lost. A stream at its limits loses some all the time.
@@ -52,7 +54,7 @@ func (c *Consumer) logLosses() {
 		}
 		logged = now
 	}
-	every(c.ctx, time.Second, func() {
+	pause.Every(c.ctx, time.Second, func() {
 		if time.Since(loggedAt) >= lossLogInterval {
 			log()
 		}

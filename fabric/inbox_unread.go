@@ -1,6 +1,10 @@
 package fabric
 
-import "time"
+import (
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/pause"
+)
 
 // unreadCheckInterval is how often watchUnreadInbox checks. It reports an inbox at the second check
 // in a row, so a program has at least this long to start its handler.
@@ -11,17 +15,8 @@ const unreadCheckInterval = 5 * time.Second
 // node does not drop the messages, because the program may only be slow to start.
 func (n *Node) watchUnreadInbox() {
 	in := &n.transport.inbound
-	ticker := time.NewTicker(unreadCheckInterval)
-	defer ticker.Stop()
-
 	var before inboxProgress
-	for {
-		select {
-		case <-ticker.C:
-		case <-n.ctx.Done():
-			return
-		}
-
+	pause.Every(n.ctx, unreadCheckInterval, func() {
 		now := in.inbox.progress()
 		unread := now.stalled && now == before
 		before = now
@@ -31,7 +26,7 @@ func (n *Node) watchUnreadInbox() {
 				"pid", n.cfg.PID)
 		}
 		in.unread.Store(unread)
-	}
+	})
 }
 
 // An inboxProgress shows whether the program takes messages from an inbox.

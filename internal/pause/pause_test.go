@@ -3,6 +3,7 @@ package pause
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,6 +22,22 @@ func TestFor(t *testing.T) {
 			if err := For(ctx, tt.wait); err != tt.err || time.Since(began) != tt.want {
 				t.Errorf("For(%v) = %v after %v, want %v after %v", tt.wait, err, time.Since(began), tt.err, tt.want)
 			}
+		}
+	})
+}
+
+func TestEvery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 3500*time.Millisecond)
+		defer cancel()
+		began := time.Now()
+		var got []time.Duration
+		Every(ctx, time.Second, func() {
+			got = append(got, time.Since(began))
+			time.Sleep(100 * time.Millisecond) // must not delay the next call
+		})
+		if want := []time.Duration{time.Second, 2 * time.Second, 3 * time.Second}; !slices.Equal(got, want) {
+			t.Errorf("Every called f after %v, want %v", got, want)
 		}
 	})
 }
