@@ -5,12 +5,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"sync"
 	"time"
 
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
@@ -42,7 +42,7 @@ func openCheckpointFile(term *election.Term, log *slog.Logger) (path string, sto
 	}
 	lastFilled := time.Now()
 	store := func(exited bool) {
-		content := readCheckpointFile(path)
+		content := process.ReadHead(path, maxCheckpointBytes+1) // one more shows that it is too long
 		if len(content) > 0 {
 			lastFilled = time.Now()
 		} else if content == nil || !exited && time.Since(lastFilled) < emptyCheckpointDelay {
@@ -79,19 +79,4 @@ func writeTemp(data []byte) (string, error) {
 		_ = os.Remove(file.Name())
 	}
 	return file.Name(), err
-}
-
-// readCheckpointFile reads at most one byte more than a checkpoint may have. It returns nil if path is not
-// a regular file.
-func readCheckpointFile(path string) []byte {
-	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
-		return nil
-	}
-	file, err := os.Open(path)
-	if err != nil {
-		return nil
-	}
-	defer file.Close()
-	data, _ := io.ReadAll(io.LimitReader(file, maxCheckpointBytes+1))
-	return data
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -81,7 +82,7 @@ func notExecutable(name string, cause error, hint string) error {
 // the author of a script without "#!", because shells and cron run such a script with sh.
 func execFormatError(name string, err error) error {
 	path, _ := exec.LookPath(name)
-	head := readHead(path)
+	head := ReadHead(path, maxShebangBytes)
 	switch {
 	case bytes.IndexByte(head, 0) >= 0: // not text
 		return notExecutable(name, err, "use a program that was built for "+runtime.GOOS+"/"+runtime.GOARCH)
@@ -118,9 +119,11 @@ func checkInterpreter(name, path string) error {
 	return nil
 }
 
+const maxShebangBytes = 256 // Linux reads no more
+
 // readShebang returns the words after "#!" in the first line of a file, or nil.
 func readShebang(path string) []string {
-	first, _, whole := bytes.Cut(readHead(path), []byte("\n"))
+	first, _, whole := bytes.Cut(ReadHead(path, maxShebangBytes), []byte("\n"))
 	line, script := strings.CutPrefix(string(first), "#!")
 	if !script || !whole || runtime.GOOS == "windows" {
 		return nil
@@ -128,8 +131,9 @@ func readShebang(path string) []string {
 	return strings.FieldsFunc(line, func(r rune) bool { return r == ' ' || r == '\t' })
 }
 
-// readHead returns the first bytes of a regular file, or nil.
-func readHead(path string) []byte {
+// ReadHead returns at most the first limit bytes of a file. It returns nil if path is not a regular
+// file or cannot be opened.
+func ReadHead(path string, limit int64) []byte {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return nil
 	}
@@ -138,7 +142,6 @@ func readHead(path string) []byte {
 		return nil
 	}
 	defer file.Close()
-	head := make([]byte, 256) // Linux reads no more
-	n, _ := file.Read(head)
-	return head[:n]
+	head, _ := io.ReadAll(io.LimitReader(file, limit))
+	return head
 }
