@@ -18,16 +18,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/doctor"
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/lock"
 )
 
-// A busyJetStream delays the first of all equal requests that a command sends to JetStream. It
-// exempts the two small reads whose timeout counts as an outage.
+// A busyJetStream delays the first of all equal requests that a command sends to JetStream.
 type busyJetStream struct {
 	link *natstest.Link
 
@@ -54,8 +53,7 @@ func (b *busyJetStream) delayOf(m *nats.Msg) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	request := m.Subject + " " + string(m.Data)
-	detectsOutage := m.Subject == "$JS.SLO.INFO" || strings.HasSuffix(request, "_production."+bucketkey.Open+`"}`)
-	if b.seen[request] || detectsOutage {
+	if b.seen[request] {
 		return 0
 	}
 	b.seen[request] = true
@@ -164,6 +162,29 @@ func TestCommandsGiveUpOnSilence(t *testing.T) {
 			if !strings.Contains(out, c.want) {
 				t.Errorf("%s printed\n%s\nwant %q in it", c.line, out, c.want)
 			}
+		}
+	})
+}
+
+// The account replies while the bucket's stream does not, as when that stream's leader hangs.
+func TestDoctorReportsASilentBucketAtOnce(t *testing.T) {
+	inCommandBubble(t, func(t *testing.T, s *natstest.Server) {
+		natstest.Must(s.Connect().Subscribe("$JS.OFF.>", func(*nats.Msg) {}))(t)
+		time.Sleep(time.Second)
+		silent := s.Link().Tap(func(data []byte) {
+			copy(data, bytes.ReplaceAll(data, []byte("PUB $JS.API.STREAM."), []byte("PUB $JS.OFF.STREAM.")))
+		})
+
+		began := time.Now()
+		code, out := runOn(t.Context(), silent, "doctor --nagios --timeout 5m")
+		if took, limit := time.Since(began), 3*time.Second; took > limit {
+			t.Errorf("doctor took %v, want at most %v", took, limit)
+		}
+		if want := int(doctor.Critical); code != want {
+			t.Errorf("doctor exits with %d, want %d:\n%s", code, want, out)
+		}
+		if want := "critical bucket: "; !strings.Contains(out, want) {
+			t.Errorf("doctor printed\n%s\nwant %q in it", out, want)
 		}
 	})
 }

@@ -26,32 +26,44 @@ func readTimeoutOf(ctx context.Context) time.Duration {
 	return timeout
 }
 
-// ErrSilent means that a request has timed out while the server replied to a ping.
+// ErrSilent means that requests have timed out while the server replied to a ping.
 var ErrSilent = errors.New("the server replies, but JetStream does not")
 
 // pingDelay is how long a request to JetStream may take before the server is pinged. It leaves most
 // of the shortest timeout of a request for the reply.
 const pingDelay = 250 * time.Millisecond
 
-// ReadOrDetectOutage makes a small read, whose timeout shows an outage without waiting for the
-// retries of [WithReadTimeout]. The error then wraps [ErrSilent], unless this process's connection
-// or permissions can be the cause. The ping is concurrent, because read may use up all of ctx.
+// ReadOrDetectOutage makes a small read that shows an outage without waiting for the retries of
+// [WithReadTimeout]. If read is slow, it pings the server and calls read a second time, so that one
+// slow request is no outage. If only the ping gets a reply, the error wraps [ErrSilent], unless
+// permissions can be the cause. The calls are concurrent, because the first may use up all of ctx.
 func ReadOrDetectOutage[T any](ctx context.Context, nc *nats.Conn, read func(context.Context) (T, error)) (T, error) {
 	var serverReplied bool
+	var second T
+	var secondErr error
 	var wg sync.WaitGroup
-	ping, stopPing := context.WithTimeout(ctx, maxRequestTimeout)
-	wg.Go(func() { serverReplied = pause.For(ping, pingDelay) == nil && nc.FlushWithContext(ping) == nil })
+	check, stopCheck := context.WithTimeout(WithReadTimeout(ctx, 0), maxRequestTimeout)
+	wg.Go(func() {
+		serverReplied = pause.For(check, pingDelay) == nil && nc.FlushWithContext(check) == nil
+		if serverReplied {
+			second, secondErr = read(check)
+		}
+	})
 
-	result, err := read(WithReadTimeout(ctx, 0))
-	stopPing()
+	first, err := read(WithReadTimeout(ctx, 0))
+	stopCheck()
 	wg.Wait()
 
-	timedOut := errors.Is(err, context.DeadlineExceeded)
+	secondUnanswered := errors.Is(secondErr, context.Canceled) || errors.Is(secondErr, context.DeadlineExceeded)
 	switch {
-	case timedOut && serverReplied && !errors.Is(nc.LastError(), nats.ErrPermissionViolation):
-		return result, fmt.Errorf("%w: %w", ErrSilent, err)
-	case timedOut && readTimeoutOf(ctx) > 0:
+	case !errors.Is(err, context.DeadlineExceeded):
+		return first, err
+	case serverReplied && !secondUnanswered:
+		return second, secondErr
+	case serverReplied && !errors.Is(nc.LastError(), nats.ErrPermissionViolation):
+		return first, fmt.Errorf("%w: %w", ErrSilent, err)
+	case readTimeoutOf(ctx) > 0:
 		return read(ctx)
 	}
-	return result, err
+	return first, err
 }
