@@ -256,7 +256,7 @@ func TestMigrateAll(t *testing.T) {
 			t.Errorf("%s was copied", name)
 		}
 	}
-	check("ACME/OFFICE", "nats account backup")
+	check("ACME/OFFICE", "nats backup account")
 
 	dir = filepath.Join(t.TempDir(), "broken")
 	srv = start(t, embedded.Config{StoreDir: dir})
