@@ -9,6 +9,7 @@ import (
 	"os/signal"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -185,6 +186,31 @@ func TestDoctorReportsASilentBucketAtOnce(t *testing.T) {
 		}
 		if want := "critical bucket: "; !strings.Contains(out, want) {
 			t.Errorf("doctor printed\n%s\nwant %q in it", out, want)
+		}
+	})
+}
+
+// history --follow retries a read that has failed, so a lost request must not use up --timeout.
+func TestHistoryGivesUpOnALostRequest(t *testing.T) {
+	inCommandBubble(t, func(t *testing.T, s *natstest.Server) {
+		natstest.Must(s.Connect().Subscribe("$JS.OFF.>", func(*nats.Msg) {}))(t)
+		time.Sleep(time.Second)
+		var lost atomic.Bool
+		lossy := s.Link().Tap(func(data []byte) {
+			request := []byte("PUB $JS.API.DIRECT.GET.")
+			if bytes.Contains(data, request) && lost.CompareAndSwap(false, true) {
+				copy(data, bytes.Replace(data, request, []byte("PUB $JS.OFF.DIRECT.GET."), 1))
+			}
+		})
+
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		_, out := runOn(ctx, lossy, "history --follow --timeout 5m")
+		if !lost.Load() {
+			t.Fatal("no request was lost")
+		}
+		if want := "billing"; !strings.Contains(out, want) {
+			t.Errorf("within 20s, history printed\n%s\nwant %q in it", out, want)
 		}
 	})
 }

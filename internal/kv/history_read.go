@@ -180,8 +180,19 @@ func (h *History) joinPages(ctx context.Context, all []Past) error {
 }
 
 // read sends the direct get req to the history, which replies with one message for each record and
-// a final status message.
+// a final status message. It retries as [WithReadTimeout] says.
 func (h *History) read(ctx context.Context, req any) (all []Past, pending int, err error) {
+	deadline := time.Now().Add(readTimeoutOf(ctx))
+	for limit := 2 * minRequestTimeout; ; limit = min(2*limit, time.Until(deadline)) {
+		all, pending, err = h.readOnce(ctx, req, limit)
+		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil || !time.Now().Before(deadline) {
+			return all, pending, err
+		}
+	}
+}
+
+// readOnce is one attempt of read. limit is the timeout of each message.
+func (h *History) readOnce(ctx context.Context, req any, limit time.Duration) (all []Past, pending int, err error) {
 	data, err := json.Marshal(req)
 	if err != nil {
 		return nil, 0, err
@@ -197,7 +208,7 @@ func (h *History) read(ctx context.Context, req any) (all []Past, pending int, e
 		return nil, 0, err
 	}
 	for {
-		try, cancel := context.WithTimeout(ctx, max(2*minRequestTimeout, readTimeoutOf(ctx)))
+		try, cancel := context.WithTimeout(ctx, limit)
 		m, err := sub.NextMsgWithContext(try)
 		cancel()
 		if err != nil {
