@@ -53,7 +53,11 @@ func (r *reader) readFollowers(ctx context.Context, s *snapshot) error {
 	if len(scheduled) == 0 {
 		return nil
 	}
-	entries, err := r.listInScope(ctx, r.records.followers, bucketkey.JobFollower)
+	cache := r.records.followers
+	if job := r.cfg.Only.Name; job != "" {
+		cache = r.bucket.Bulk().NewCache(bucketkey.JobFollower("*", job), nil)
+	}
+	entries, err := cache.List(ctx)
 	if err != nil {
 		return err
 	}

@@ -16,13 +16,15 @@ import (
 
 // A recordCache keeps the records that accumulate as a fabric ages, so that a later snapshot reads
 // only their changes. A watch has one, and all reads through one node share one. It is safe for
-// concurrent use.
+// concurrent use. It lacks the reports and audits of consumer groups, which busy groups rewrite so
+// often that following the changes is slower than reading them afresh.
 type recordCache struct {
 	bucket                    *kv.Bucket
 	views, elections          *kv.BulkCache
 	jobs, pauses, preemptions *kv.BulkCache
 	followers, overdue        *kv.BulkCache
-	reports                   *kv.BulkCache
+	groupClaims               *kv.BulkCache
+	dismissals, resets        *kv.BulkCache
 	departed                  departedClaims
 }
 
@@ -37,17 +39,10 @@ func newRecordCache(b *kv.Bucket) *recordCache {
 		preemptions: values(electionrecord.PreemptionValue),
 		followers:   b.Bulk().NewCache(bucketkey.JobFollower("*", "*"), nil),
 		overdue:     b.Bulk().NewCache(bucketkey.OverdueWork("*"), nil),
-		reports:     b.Bulk().NewCache(consumerecord.ReportKey("*", "*"), nil),
+		groupClaims: b.Bulk().NewCache(bucketkey.AllGroupClaims, nil),
+		dismissals:  b.Bulk().NewCache(consumerecord.DismissalKey("*"), nil),
+		resets:      b.Bulk().NewCache(consumerecord.ResetKey("*"), nil),
 	}
-}
-
-// listInScope reads the records that processes store about the jobs or groups in the scope. cache
-// is that of all such records, and keyOf returns the key of one.
-func (r *reader) listInScope(ctx context.Context, cache *kv.BulkCache, keyOf func(pid, name string) string) ([]kv.Entry, error) {
-	if name := r.cfg.Only.Name; name != "" {
-		return r.bucket.Bulk().List(ctx, keyOf("*", name))
-	}
-	return cache.List(ctx)
 }
 
 // readValues reads the value name of the elections to which entries belong. cache is that of the value.

@@ -6,10 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
 )
@@ -17,33 +19,115 @@ import (
 // A scrape of the metrics is a Read through a node. There are too few records for a bulk read, so
 // each one that is fetched again takes a request.
 func TestRepeatedReadFetchesOnlyChanges(t *testing.T) {
+	for _, c := range []struct {
+		kind  string
+		add   func(t *testing.T, node *fabric.Node, name string)
+		count func(*status.Fabric) int
+		// afresh is how many records of each are read again, because they can change at any time.
+		afresh uint64
+	}{
+		{"jobs with a follower", followDaily, func(f *status.Fabric) int { return len(f.Jobs) }, 0},
+		{"consumer groups", reportOnGroup, func(f *status.Fabric) int { return len(f.Streams) }, 1}, // the report
+	} {
+		natstest.RunBubble(t, c.kind, func(t *testing.T, s *natstest.Server) {
+			member, observer := join(t, s.Link(), "a"), join(t, s.Link(), "web", passive)
+			nc := inside.Host(observer).Control
+
+			const batch = 20 // more than are simply read
+			var requests [2]uint64
+			for round := range requests {
+				for i := range batch {
+					c.add(t, member, fmt.Sprint("name-", round, "-", i))
+				}
+				time.Sleep(3 * time.Second)
+				f := natstest.Must(status.Read(t.Context(), status.Config{Node: observer}))(t)
+				if got, want := c.count(f), (round+1)*batch; got != want {
+					t.Fatalf("Read found %d %s, want %d", got, c.kind, want)
+				}
+
+				before := nc.Stats().OutMsgs
+				natstest.Must(status.Read(t.Context(), status.Config{Node: observer}))(t)
+				requests[round] = nc.Stats().OutMsgs - before
+			}
+			if limit := requests[0] + c.afresh*batch; requests[1] > limit {
+				t.Errorf("a repeated Read of %d takes %d requests, want at most %d", 2*batch, requests[1], limit)
+			}
+		})
+	}
+}
+
+// There are more groups than are simply read, so their dismissals come from the cache.
+func TestRepeatedReadShowsChangedLosses(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		member, observer := join(t, s.Link(), "a"), join(t, s.Link(), "web", passive)
-		nc := inside.Host(observer).Control
-
-		const batch = 20 // more than are simply read
-		var requests [2]uint64
-		for round := range requests {
-			for i := range batch {
-				name := fmt.Sprint("name-", round, "-", i)
-				followDaily(t, member, name)
-				report(t, inside.Host(member).Control, consumerecord.Report{PID: "departed", Inc: 1, Group: name, Stream: "ORDERS"})
-			}
-			time.Sleep(3 * time.Second)
-			f := natstest.Must(status.Read(t.Context(), status.Config{Node: observer}))(t)
-			if got, want := len(f.Jobs), (round+1)*batch; got != want {
-				t.Fatalf("Read found %d jobs, want %d", got, want)
-			}
-
-			before := nc.Stats().OutMsgs
-			natstest.Must(status.Read(t.Context(), status.Config{Node: observer}))(t)
-			requests[round] = nc.Stats().OutMsgs - before
+		for i := range 20 {
+			reportOnGroup(t, member, fmt.Sprintf("group-%02d", i))
 		}
-		const uncachedPerGroup = 3 // its audit, dismissal and reset
-		if limit := requests[0] + uncachedPerGroup*batch; requests[1] > limit {
-			t.Errorf("a repeated Read of %d names takes %d requests, want at most %d", 2*batch, requests[1], limit)
+		time.Sleep(3 * time.Second)
+		natstest.Must(status.Read(t.Context(), status.Config{Node: observer}))(t)
+
+		const group = "group-00"
+		for _, step := range []struct {
+			key    string
+			record any
+			want   uint64
+		}{
+			{consumerecord.AuditKey(group), consumerecord.Audit{Invalid: 3}, 3},
+			{consumerecord.AuditKey(group), consumerecord.Audit{Invalid: 5}, 5},
+			{consumerecord.DismissalKey(group), consumerecord.Dismissal{Invalid: 3}, 2},
+			{consumerecord.DismissalKey(group), consumerecord.Dismissal{Invalid: 4}, 1},
+		} {
+			store(t, inside.Host(member).Session.Bucket(), step.key, []byte(text(t, step.record)))
+			f := natstest.Must(status.Read(t.Context(), status.Config{Node: observer}))(t)
+			if got := f.Streams[0].InvalidPartition; got != step.want {
+				t.Errorf("after storing %+v, InvalidPartition = %d, want %d", step.record, got, step.want)
+			}
 		}
 	})
+}
+
+// Busy groups rewrite these records between any two scrapes. A cache would fetch the first changes
+// one after the other, which takes a distant observer longer than reading all records afresh.
+func TestRepeatedReadOfBusyGroupsIsNoSlower(t *testing.T) {
+	for kind, keyOf := range map[string]func(group string) string{
+		"reports": func(group string) string { return consumerecord.ReportKey("a", group) },
+		"audits":  consumerecord.AuditKey,
+	} {
+		natstest.RunBubble(t, kind, func(t *testing.T, s *natstest.Server) {
+			distant := s.Link()
+			member, observer := join(t, s.Link(), "a"), join(t, distant, "web", passive)
+			bucket := inside.Host(member).Session.Bucket()
+			var keys []string
+			for i := range 20 {
+				group := fmt.Sprint("group-", i)
+				reportOnGroup(t, member, group)
+				store(t, bucket, consumerecord.AuditKey(group), []byte(text(t, consumerecord.Audit{Seq: 1})))
+				keys = append(keys, keyOf(group))
+			}
+			time.Sleep(3 * time.Second)
+			distant.Delay(50 * time.Millisecond)
+
+			var took [2]time.Duration
+			for round := range took {
+				for _, e := range natstest.Must(bucket.GetAll(t.Context(), keys))(t) {
+					store(t, bucket, e.Key, e.Value)
+				}
+				began := time.Now()
+				natstest.Must(status.Read(t.Context(), status.Config{Node: observer}))(t)
+				took[round] = time.Since(began)
+			}
+			if took[1] > took[0] {
+				t.Errorf("a repeated Read took %v, want at most %v as the first", took[1], took[0])
+			}
+		})
+	}
+}
+
+// store replaces the record of key.
+func store(t *testing.T, bucket *kv.Bucket, key string, value []byte) {
+	t.Helper()
+	old := natstest.Must(bucket.Get(t.Context(), key))(t)
+	natstest.Must(bucket.Put(t.Context(), kv.Write{Key: key, Value: value, GuardKey: key, GuardRev: old.Rev}))(t)
 }
 
 // followDaily follows the schedule of a job until the test ends.
@@ -53,4 +137,10 @@ func followDaily(t *testing.T, node *fabric.Node, name string) {
 		return job.Each(t.Context(), election.Every(24*time.Hour), func(context.Context, *election.Term, time.Time) error { return nil })
 	})
 	t.Cleanup(func() { <-ended })
+}
+
+// reportOnGroup makes the node look like the only member of a consumer group.
+func reportOnGroup(t *testing.T, node *fabric.Node, name string) {
+	natstest.Must(balance.Join(t.Context(), node, balance.Config{Group: name, Partitions: 1}))(t)
+	report(t, inside.Host(node).Control, consumerecord.Report{PID: string(node.PID()), Inc: node.Incarnation(), Group: name, Stream: "ORDERS"})
 }
