@@ -183,7 +183,7 @@ func (h *History) joinPages(ctx context.Context, all []Past) error {
 // a final status message. It retries as [WithReadTimeout] says.
 func (h *History) read(ctx context.Context, req any) (all []Past, pending int, err error) {
 	deadline := time.Now().Add(readTimeoutOf(ctx))
-	for limit := 2 * minRequestTimeout; ; limit = min(2*limit, time.Until(deadline)) {
+	for limit := 2 * minRequestTimeout; ; limit = min(2*limit, maxRequestTimeout, time.Until(deadline)) {
 		all, pending, err = h.readOnce(ctx, req, limit)
 		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil || !time.Now().Before(deadline) {
 			return all, pending, err
