@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
@@ -16,15 +15,16 @@ import (
 
 // A recordCache keeps the records that accumulate as a fabric ages, so that a later snapshot reads
 // only their changes. A watch has one, and all reads through one node share one. It is safe for
-// concurrent use. It lacks the reports and audits of consumer groups, which busy groups rewrite so
-// often that following the changes is slower than reading them afresh.
+// concurrent use.
+//
+// It lacks a group's coordinator claim, reports, audit, dismissal and reset. Busy groups or a crash
+// change many of the first three at once, and a cache follows changes with more round trips than
+// it takes to read all five afresh. With a distant server, that makes scrapes time out.
 type recordCache struct {
 	bucket                    *kv.Bucket
 	views, elections          *kv.BulkCache
 	jobs, pauses, preemptions *kv.BulkCache
 	followers, overdue        *kv.BulkCache
-	groupClaims               *kv.BulkCache
-	dismissals, resets        *kv.BulkCache
 	departed                  departedClaims
 }
 
@@ -39,9 +39,6 @@ func newRecordCache(b *kv.Bucket) *recordCache {
 		preemptions: values(electionrecord.PreemptionValue),
 		followers:   b.Bulk().NewCache(bucketkey.JobFollower("*", "*"), nil),
 		overdue:     b.Bulk().NewCache(bucketkey.OverdueWork("*"), nil),
-		groupClaims: b.Bulk().NewCache(bucketkey.AllGroupClaims, nil),
-		dismissals:  b.Bulk().NewCache(consumerecord.DismissalKey("*"), nil),
-		resets:      b.Bulk().NewCache(consumerecord.ResetKey("*"), nil),
 	}
 }
 

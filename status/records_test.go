@@ -9,6 +9,7 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
@@ -23,11 +24,11 @@ func TestRepeatedReadFetchesOnlyChanges(t *testing.T) {
 		kind  string
 		add   func(t *testing.T, node *fabric.Node, name string)
 		count func(*status.Fabric) int
-		// afresh is how many records of each are read again, because they can change at any time.
+		// afresh is how many records of each are read again: see recordCache.
 		afresh uint64
 	}{
 		{"jobs with a follower", followDaily, func(f *status.Fabric) int { return len(f.Jobs) }, 0},
-		{"consumer groups", reportOnGroup, func(f *status.Fabric) int { return len(f.Streams) }, 1}, // the report
+		{"consumer groups", reportOnGroup, func(f *status.Fabric) int { return len(f.Streams) }, 5},
 	} {
 		natstest.RunBubble(t, c.kind, func(t *testing.T, s *natstest.Server) {
 			member, observer := join(t, s.Link(), "a"), join(t, s.Link(), "web", passive)
@@ -56,42 +57,13 @@ func TestRepeatedReadFetchesOnlyChanges(t *testing.T) {
 	}
 }
 
-// There are more groups than are simply read, so their dismissals come from the cache.
-func TestRepeatedReadShowsChangedLosses(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		member, observer := join(t, s.Link(), "a"), join(t, s.Link(), "web", passive)
-		for i := range 20 {
-			reportOnGroup(t, member, fmt.Sprintf("group-%02d", i))
-		}
-		time.Sleep(3 * time.Second)
-		natstest.Must(status.Read(t.Context(), status.Config{Node: observer}))(t)
-
-		const group = "group-00"
-		for _, step := range []struct {
-			key    string
-			record any
-			want   uint64
-		}{
-			{consumerecord.AuditKey(group), consumerecord.Audit{Invalid: 3}, 3},
-			{consumerecord.AuditKey(group), consumerecord.Audit{Invalid: 5}, 5},
-			{consumerecord.DismissalKey(group), consumerecord.Dismissal{Invalid: 3}, 2},
-			{consumerecord.DismissalKey(group), consumerecord.Dismissal{Invalid: 4}, 1},
-		} {
-			store(t, inside.Host(member).Session.Bucket(), step.key, []byte(text(t, step.record)))
-			f := natstest.Must(status.Read(t.Context(), status.Config{Node: observer}))(t)
-			if got := f.Streams[0].InvalidPartition; got != step.want {
-				t.Errorf("after storing %+v, InvalidPartition = %d, want %d", step.record, got, step.want)
-			}
-		}
-	})
-}
-
-// Busy groups rewrite these records between any two scrapes. A cache would fetch the first changes
-// one after the other, which takes a distant observer longer than reading all records afresh.
+// Many of these records can change between two scrapes. A cache would fetch the first changes one
+// after the other, which takes a distant observer longer than reading all records afresh.
 func TestRepeatedReadOfBusyGroupsIsNoSlower(t *testing.T) {
 	for kind, keyOf := range map[string]func(group string) string{
 		"reports": func(group string) string { return consumerecord.ReportKey("a", group) },
 		"audits":  consumerecord.AuditKey,
+		"claims":  func(group string) string { return bucketkey.RosterClaim(bucketkey.GroupRoster(group)) },
 	} {
 		natstest.RunBubble(t, kind, func(t *testing.T, s *natstest.Server) {
 			distant := s.Link()

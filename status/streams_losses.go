@@ -2,12 +2,10 @@ package status
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
-	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/names"
 )
 
@@ -21,28 +19,16 @@ type memberLoss struct {
 // addLosses adds the messages that the consumer groups can never handle, and their last resets. It leaves out what an
 // operator has dismissed.
 func (r *reader) addLosses(ctx context.Context, f *Fabric) error {
-	keysOf := []func(group string) string{consumerecord.AuditKey, consumerecord.DismissalKey, consumerecord.ResetKey}
-	caches := []*kv.BulkCache{r.bucket.Bulk().NewCache(consumerecord.AuditKey("*"), nil), r.records.dismissals, r.records.resets}
-	found := make([][]kv.Entry, len(caches))
-	err := kv.Each(ctx, len(caches), func(ctx context.Context, kind int) (err error) {
-		var keys []string
-		for _, s := range f.Streams {
-			keys = append(keys, keysOf[kind](s.Group))
-		}
-		found[kind], err = caches[kind].Select(ctx, keys)
-		return err
-	})
+	var keys []string
+	for _, s := range f.Streams {
+		keys = append(keys, consumerecord.AuditKey(s.Group), consumerecord.DismissalKey(s.Group), consumerecord.ResetKey(s.Group))
+	}
+	entries, err := r.bucket.Bulk().Get(ctx, keys, consumerecord.AuditKey("*"), consumerecord.DismissalKey("*"), consumerecord.ResetKey("*"))
 	if err != nil {
 		return err
 	}
-	byKey := map[string]kv.Entry{}
-	for _, e := range slices.Concat(found...) {
-		byKey[e.Key] = e
-	}
-
-	for i, s := range f.Streams {
-		audit, reset := byKey[consumerecord.AuditKey(s.Group)], byKey[consumerecord.ResetKey(s.Group)]
-		dismissal := consumerecord.ParseDismissal(byKey[consumerecord.DismissalKey(s.Group)].Value)
+	for i := range f.Streams {
+		audit, dismissal, reset := entries[3*i], consumerecord.ParseDismissal(entries[3*i+1].Value), entries[3*i+2]
 		f.Streams[i].addLosses(consumerecord.ParseAudit(audit.Value), dismissal)
 		if r := consumerecord.ParseReset(reset.Value); r.ID != dismissal.ResetID && names.CheckPID(r.PID) == nil {
 			f.Streams[i].LastReset = &StreamReset{Sequence: r.Seq + 1, By: fabric.PID(r.PID), Time: reset.Stored.UTC(), Incomplete: r.Incomplete}
