@@ -19,7 +19,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
-	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/doctor"
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
@@ -168,24 +167,32 @@ func TestCommandsGiveUpOnSilence(t *testing.T) {
 }
 
 // The account replies while the bucket's stream does not, as when that stream's leader hangs.
-func TestDoctorReportsASilentBucketAtOnce(t *testing.T) {
+func TestDoctorTellsASilentBucketFromAStall(t *testing.T) {
 	inCommandBubble(t, func(t *testing.T, s *natstest.Server) {
-		natstest.Must(s.Connect().Subscribe("$JS.OFF.>", func(*nats.Msg) {}))(t)
-		time.Sleep(time.Second)
-		silent := s.Link().Tap(func(data []byte) {
-			copy(data, bytes.ReplaceAll(data, []byte("PUB $JS.API.STREAM."), []byte("PUB $JS.OFF.STREAM.")))
-		})
+		nc := s.Connect()
+		for _, c := range []struct {
+			stall        time.Duration
+			wantCritical bool
+		}{{stall: 8 * time.Second}, {stall: 5 * time.Minute, wantCritical: true}} {
+			began := time.Now()
+			sub := natstest.Must(nc.Subscribe("$JS.SLO.>", func(m *nats.Msg) {
+				request := &nats.Msg{Subject: strings.Replace(m.Subject, "SLO", "API", 1), Reply: m.Reply, Data: m.Data}
+				time.AfterFunc(c.stall-time.Since(began), func() { nc.PublishMsg(request) })
+			}))(t)
+			natstest.Check(t, nc.Flush())
+			stalled := s.Link().Tap(func(data []byte) {
+				copy(data, bytes.ReplaceAll(data, []byte("PUB $JS.API.STREAM."), []byte("PUB $JS.SLO.STREAM.")))
+			})
 
-		began := time.Now()
-		code, out := runOn(t.Context(), silent, "doctor --nagios --timeout 5m")
-		if took, limit := time.Since(began), 3*time.Second; took > limit {
-			t.Errorf("doctor took %v, want at most %v", took, limit)
-		}
-		if want := int(doctor.Critical); code != want {
-			t.Errorf("doctor exits with %d, want %d:\n%s", code, want, out)
-		}
-		if want := "critical bucket: "; !strings.Contains(out, want) {
-			t.Errorf("doctor printed\n%s\nwant %q in it", out, want)
+			_, out := runOn(t.Context(), stalled, "doctor --nagios --timeout 10s")
+			if took, limit := time.Since(began), time.Minute; took > limit {
+				t.Errorf("with a stall of %v, doctor took %v, want at most %v", c.stall, took, limit)
+			}
+			if got := strings.Contains(out, "critical bucket: "); got != c.wantCritical {
+				t.Errorf("with a stall of %v, a critical bucket is %v, want %v:\n%s", c.stall, got, c.wantCritical, out)
+			}
+			natstest.Check(t, sub.Unsubscribe())
+			time.Sleep(c.stall)
 		}
 	})
 }
