@@ -112,6 +112,10 @@ func TestStuckKeysDoNotInflateOutput(t *testing.T) {
 				time.Sleep(2 * time.Second)
 				return lastCursor()
 			}
+
+			// Send between two checkpoints. One that saw only some of the stuck keys would become the
+			// base, and a full cursor would soon be cheaper than deltas on it.
+			time.Sleep(DefaultSaveEvery / 2)
 			calm := commit(healthy)
 			base := commit(append(stuck, healthy)...)
 			if got := commit(stuck[0], healthy); len(got.Data) > 2*len(calm.Data) {
