@@ -53,6 +53,9 @@ func (a *actor) echo(cb *callbacks) func(context.Context, *fabric.Message) ([]by
 	return func(ctx context.Context, m *fabric.Message) ([]byte, error) {
 		defer cb.enter(a, "the handler")()
 		a.checkFirstArrival(m)
+		if m.IsRequest() && a.failsRequests.Load() {
+			return nil, errCallback
+		}
 		recordResult := a.run.mail.recordDelivery(a, m)
 
 		work := a.behave

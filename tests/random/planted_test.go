@@ -168,16 +168,7 @@ func plantedFaults() map[string]plantedFault {
 		},
 		"requests that fail": {
 			feature: messaging(), want: "failure of messaging after the recovery",
-			inject: func(_ *host, a *actor) {
-				go a.node.Handle(a.ctx, 1, func(_ context.Context, m *fabric.Message) ([]byte, error) {
-					a.checkFirstArrival(m)
-					if !m.IsRequest() {
-						a.run.mail.recordDelivery(a, m)(a.ctx, nil)
-						return nil, nil
-					}
-					return nil, errCallback
-				})
-			},
+			inject: func(_ *host, a *actor) { a.failsRequests.Store(true) },
 		},
 		"call that gives up": {
 			feature: locks(), want: "early return",
