@@ -312,9 +312,9 @@ func TestFollowerChecksTheHeadOfALongView(t *testing.T) {
 		}
 		a.wants.Store(named(all[:300]...))
 		a.awaitMembers(t, 300)
+		h.mute(true) // before b starts, which could otherwise get the view from its announcement
 		b := startNode(t, s, h, "b", false, viaRelay)
 		b.awaitMembers(t, 300)
-		h.mute(true)
 		if d.pageReads.Swap(0) == 0 {
 			t.Fatal("the view has no pages")
 		}
