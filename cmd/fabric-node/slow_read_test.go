@@ -185,7 +185,8 @@ func TestDoctorTellsASilentBucketFromAStall(t *testing.T) {
 			})
 
 			_, out := runOn(t.Context(), stalled, "doctor --nagios --timeout 10s")
-			if took, limit := time.Since(began), time.Minute; took > limit {
+			// The request that is in flight at the timeout may take 8 s more.
+			if took, limit := time.Since(began), (10+8)*time.Second; took > limit {
 				t.Errorf("with a stall of %v, doctor took %v, want at most %v", c.stall, took, limit)
 			}
 			if got := strings.Contains(out, "critical bucket: "); got != c.wantCritical {

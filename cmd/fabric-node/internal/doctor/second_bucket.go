@@ -14,7 +14,14 @@ import (
 // bucket would mislead, for example by advising to create it.
 func (d *doctor) singleBucket(ctx context.Context, cfg fabric.Config) bool {
 	checker := bucketcheck.Checker{Conn: d.nc, Subjects: wire.NewSubjects(cfg.Cluster, cfg.Env, string(d.pid)), Bucket: d.bucket, Cluster: cfg.Cluster, Env: cfg.Env}
-	second, found := errors.AsType[*kv.SecondBucketError](checker.Check(ctx)) // other checks report the other errors
+	err := checker.Check(ctx)
+	if errors.Is(err, context.DeadlineExceeded) {
+		// checkBucket would send the same request, and wait for the whole timeout again.
+		d.Found.add("bucket", Critical, d.jetStreamFix(err), "%v", err)
+		return false
+	}
+
+	second, found := errors.AsType[*kv.SecondBucketError](err) // other checks report the other errors
 	if found {
 		d.Found.add("domain", Critical, second.Fix(), "%s", second.Problem())
 	}
