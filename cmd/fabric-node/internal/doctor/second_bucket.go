@@ -10,8 +10,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
-// singleBucket reports whether all members that the doctor can reach use its bucket. If not, the other checks of the
-// bucket would mislead, for example by advising to create it.
+// singleBucket reports whether all members that the doctor can reach use its bucket. If not, the
+// other checks of the bucket would mislead, for example by advising to create it. It also reports
+// false if the bucket is silent.
 func (d *doctor) singleBucket(ctx context.Context, cfg fabric.Config) bool {
 	checker := bucketcheck.Checker{Conn: d.nc, Subjects: wire.NewSubjects(cfg.Cluster, cfg.Env, string(d.pid)), Bucket: d.bucket, Cluster: cfg.Cluster, Env: cfg.Env}
 	err := checker.Check(ctx)
