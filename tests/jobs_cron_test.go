@@ -15,6 +15,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/testenv"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -99,7 +100,7 @@ func TestCronBringsTimeZones(t *testing.T) {
 		[ ! -d $d ] || mount -t tmpfs none $d || exit; done; exec "$@"`
 	without := func(args ...string) *exec.Cmd {
 		cmd := exec.Command("unshare", append([]string{"-rm", "sh", "-c", hide, "sh"}, args...)...)
-		cmd.Env = []string{"PATH=/usr/bin:/bin", "GOROOT=" + t.TempDir(), "FABRIC_SERVER=nats://127.0.0.1:1"}
+		cmd.Env = append(testenv.HomeEnv(t.TempDir()), "PATH=/usr/bin:/bin", "GOROOT="+t.TempDir(), "FABRIC_SERVER=nats://127.0.0.1:1")
 		return cmd
 	}
 	if out, err := without("true").CombinedOutput(); err != nil {

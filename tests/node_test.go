@@ -11,9 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -26,6 +24,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/checkout"
+	"github.com/natsfabric/natsfabric/internal/natstest/testenv"
 )
 
 // waitTimeout limits every wait for something that normally takes well under a second.
@@ -226,14 +225,7 @@ var programDir string
 
 func TestMain(m *testing.M) {
 	natstest.RaiseParallelism()
-
-	// A test that runs this binary as a child sets such a variable, and chooses the others.
-	isChild := slices.ContainsFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "NATSFABRIC_") })
-	if !isChild {
-		natstest.UnsetUserVariables()
-	}
-
-	m.Run()
+	testenv.Main(m)
 	if programDir != "" {
 		os.RemoveAll(programDir) // the system clears what is left
 	}

@@ -21,11 +21,11 @@ import (
 // hostTimeout limits a boot, a shutdown and a command on a systemdHost.
 const hostTimeout = 2 * time.Minute
 
-// debianImage returns the root directory of a minimal Debian with systemd. It is kept in the user's
-// cache directory, because installing it takes minutes.
+// debianImage returns the root directory of a minimal Debian with systemd. All hosts of a run copy
+// it from the temporary home, because installing it takes minutes.
 func debianImage(t *testing.T) string {
 	t.Helper()
-	image := filepath.Join(must(os.UserCacheDir()), "natsfabric-tests", "debian-bookworm")
+	image := filepath.Join(must(os.UserCacheDir()), "debian-bookworm")
 	if _, err := os.Stat(image); err == nil {
 		return image
 	}

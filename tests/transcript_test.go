@@ -90,10 +90,7 @@ func openShellSession(t *testing.T) *shellSession {
 	shell := exec.Command("bash", "-c", `set -m; while IFS= read -r -u 3 line; do eval "$line"; echo $'\n\001ready'; done; for job in $(jobs -p); do kill -9 -- -$job; done`)
 	shell.Dir = s.dir
 	shell.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	cache := run(t, "go", "env", "GOCACHE", "GOMODCACHE")
-	gocache, modcache, _ := strings.Cut(strings.TrimSpace(cache), "\n")
-	shell.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "HOME="+s.dir, "XDG_CACHE_HOME="+filepath.Join(s.dir, ".cache"),
-		"GOWORK="+filepath.Join(s.dir, "go.work"), "GOCACHE="+gocache, "GOENV="+strings.TrimSpace(run(t, "go", "env", "GOENV")), "GOMODCACHE="+modcache,
+	shell.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "HOME="+s.dir, "GOWORK="+filepath.Join(s.dir, "go.work"),
 		"FABRIC_SERVER=nats://127.0.0.1:"+s.port, "NATS_URL=nats://127.0.0.1:"+s.port)
 	in, typed, err := os.Pipe()
 	natstest.Check(t, err)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/testenv"
 )
 
 var (
@@ -30,8 +31,7 @@ var (
 //
 //	go test ./cmd/fabric-node -run '^$' -bench Aging -benchtime 1x -aging.program /path/to/fabric-node
 func BenchmarkAging(b *testing.B) {
-	b.Setenv("HOME", b.TempDir())
-	b.Setenv("XDG_STATE_HOME", b.TempDir())
+	testenv.SetHome(b)
 	b.Run("servers=1", func(b *testing.B) { benchmarkAges(b, natstest.Start(b).URL()) })
 	b.Run("servers=3", func(b *testing.B) { benchmarkAges(b, natstest.StartCluster(b, 3).URLs()[0]) })
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lockrecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/testenv"
 	"github.com/natsfabric/natsfabric/internal/statuswatch"
 	"github.com/natsfabric/natsfabric/lock"
 	"github.com/natsfabric/natsfabric/status"
@@ -41,8 +42,7 @@ type agingTest struct {
 // as many live names in addition.
 func TestAging(t *testing.T) {
 	natstest.Slow(t)
-	t.Setenv("HOME", t.TempDir())
-	t.Setenv("XDG_STATE_HOME", t.TempDir())
+	testenv.SetHome(t)
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGUSR2) // the goroutines of os/signal must not start in a bubble
 	defer signal.Stop(signals)

@@ -23,6 +23,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/events"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/testenv"
 )
 
 // TestE2E runs real processes: servers, members, commands under a leadership, and
@@ -86,7 +87,7 @@ type processes map[string]*scriptProcess
 func scriptSetup(env *testscript.Env) error {
 	running := processes{}
 	env.Values[processesKey{}] = running
-	env.Setenv("HOME", env.WorkDir) // where a server leaves its login
+	env.Vars = append(env.Vars, testenv.HomeEnv(env.WorkDir)...) // where a server leaves its login
 	env.Defer(func() {
 		for _, p := range running {
 			p.Process.Kill()

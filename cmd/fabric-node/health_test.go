@@ -16,6 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/testenv"
 	"github.com/natsfabric/natsfabric/lock"
 )
 
@@ -210,9 +211,7 @@ func lockProgram(ctx context.Context, node *fabric.Node, work workFunc) error {
 func TestHealthAlerts(t *testing.T) {
 	natstest.Gate(t)
 	natstest.Program(t, "promtool", "run .ci/promtool")
-	for _, name := range []string{"HOME", "XDG_STATE_HOME", "XDG_CACHE_HOME"} {
-		t.Setenv(name, t.TempDir())
-	}
+	testenv.SetHome(t)
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGUSR2) // the goroutines of os/signal must not start in a bubble
 	defer signal.Stop(signals)

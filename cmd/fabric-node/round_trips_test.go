@@ -25,6 +25,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/testenv"
 )
 
 // roundTrip is long enough that the few milliseconds for which a coordinator waits do not add up to another one.
@@ -119,8 +120,7 @@ func (f tripwire) Write(p []byte) (int, error) {
 // On a real network, users feel round trips. Each case runs against a fabric that has a member, and counts them until Join returns,
 // until the first output, or until a wrapper starts its command.
 func TestRoundTrips(t *testing.T) {
-	t.Setenv("HOME", t.TempDir())
-	t.Setenv("XDG_STATE_HOME", t.TempDir())
+	testenv.SetHome(t)
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGUSR2) // the goroutines of os/signal must not start in a bubble
 	defer signal.Stop(signals)

@@ -23,6 +23,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/testenv"
 	"github.com/natsfabric/natsfabric/lock"
 )
 
@@ -70,8 +71,7 @@ func (b *busyJetStream) forNextCommand() nats.InProcessConnProvider {
 
 // inCommandBubble runs test in fake time, with a fabric that has one object of every kind.
 func inCommandBubble(t *testing.T, test func(t *testing.T, s *natstest.Server)) {
-	t.Setenv("HOME", t.TempDir())
-	t.Setenv("XDG_STATE_HOME", t.TempDir())
+	testenv.SetHome(t)
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGUSR2) // the goroutines of os/signal must not start in a bubble
 	defer signal.Stop(signals)

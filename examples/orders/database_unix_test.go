@@ -41,6 +41,7 @@ func startPostgres(t *testing.T) *testDatabase {
 	command := func(name string, args ...string) *exec.Cmd {
 		cmd := exec.Command(filepath.Join(bin, name), append(args, "-D", filepath.Join(dir, "data"))...)
 		cmd.Dir, cmd.SysProcAttr = dir, &syscall.SysProcAttr{Credential: owner}
+		cmd.Env = append(os.Environ(), "HOME="+dir)
 		return cmd
 	}
 

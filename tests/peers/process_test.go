@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/testenv"
 )
 
 // waitTimeout limits every wait for something that normally takes only a moment.
@@ -51,7 +52,7 @@ func TestMain(m *testing.M) {
 		io.Copy(io.Discard, os.Stdin) // until the parent closes it, or is gone
 		os.Exit(0)
 	}
-	os.Exit(m.Run())
+	testenv.Main(m)
 }
 
 // A process is a child process, which is killed when the benchmark ends at the latest.
@@ -71,7 +72,7 @@ func startRole(b testing.TB, role string, args ...string) *process {
 
 // buildMinimalLeader builds the program in ./leader once.
 var buildMinimalLeader = sync.OnceValues(func() (string, error) {
-	dir, err := os.MkdirTemp("", "peers")
+	dir, err := os.UserHomeDir() // testenv removes it after the last benchmark
 	if err != nil {
 		return "", err
 	}

@@ -7,12 +7,11 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/testenv"
 )
 
 func TestSavedCommandOfAnotherSpellingIsNotRun(t *testing.T) {
-	for _, variable := range []string{"XDG_CACHE_HOME", "HOME", "LocalAppData"} {
-		t.Setenv(variable, t.TempDir())
-	}
+	testenv.SetHome(t)
 	a := new(cli.App)
 	job := election.Job{Runs: []election.Run{{Command: "nightly"}}}
 	s := supervisor{app: a, name: "Backup", argv: []string{"true"}}

@@ -23,6 +23,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cmdtest"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/testenv"
 )
 
 // roles are what this test binary does if its first argument names one. Each returns an exit code.
@@ -41,7 +42,7 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && roles[os.Args[1]] != nil {
 		os.Exit(roles[os.Args[1]](os.Args[2:]))
 	}
-	m.Run()
+	testenv.Main(m)
 }
 
 // chain returns the command line in which each role starts the next one.

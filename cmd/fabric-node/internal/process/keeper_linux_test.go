@@ -11,11 +11,12 @@ import (
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cmdtest"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/testenv"
 )
 
 func TestMain(m *testing.M) {
 	if !RunAsKeeper() {
-		m.Run()
+		testenv.Main(m)
 	}
 }
 

@@ -1,0 +1,11 @@
+//go:build !linux && !windows
+
+package process
+
+import (
+	"testing"
+
+	"github.com/natsfabric/natsfabric/internal/natstest/testenv"
+)
+
+func TestMain(m *testing.M) { testenv.Main(m) }
