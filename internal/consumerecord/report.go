@@ -8,6 +8,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/names"
 )
 
+// ReportTTL is how long the bucket keeps a report.
+const ReportTTL = time.Hour
+
 // ReportRefreshInterval is how often a member stores its report even if that has not changed.
 const ReportRefreshInterval = 15 * time.Minute
 
