@@ -3,6 +3,7 @@ package election_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -95,6 +96,49 @@ func TestWorkOutlastsAStreamWithoutResponders(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestFenceStreamHandsARunOverOnce(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		node, js := join(t, s, "a"), hubClient(t, s.Connect())
+		job := natstest.Must(election.New(node, election.Config{Name: "report", Attempts: 2}))(t)
+		var handedOver []bool
+		job.Once(within(t, 5*time.Minute), time.Hour, func(ctx context.Context, term *election.Term) error {
+			ctx, cancel := context.WithTimeout(ctx, 40*time.Second)
+			defer cancel()
+			err := fencingWork(js)(ctx, term)
+			handedOver = append(handedOver, errors.Is(err, election.ErrHandOver))
+			return err
+		})
+
+		// The run starts, is resumed, and is retried.
+		if want := []bool{true, false, false}; !slices.Equal(handedOver, want) {
+			t.Errorf("the attempts were handed over: %v, want %v", handedOver, want)
+		}
+		problems := natstest.Must(status.Read(t.Context(), status.Config{Node: node}))(t).Problems
+		if len(problems) != 1 || problems[0].Code != status.CodeJobFailed {
+			t.Errorf("status shows %v, want job_failed", problems)
+		}
+	})
+}
+
+func TestRunMovesToAHostThatReachesTheFencedStream(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		createOrdersStream(t, s.Connect())
+		a, b := electionWithGrace(t, join(t, s, "a"), 0), electionWithGrace(t, join(t, s, "b"), 0)
+		ctx, unlinked := within(t, 2*time.Minute), hubClient(t, s.Connect())
+		first := natstest.Go(func() error {
+			_, err := a.Once(ctx, time.Hour, fencingWork(unlinked))
+			return err
+		})
+		time.Sleep(time.Second)
+
+		run := natstest.Must(b.Once(ctx, time.Hour, fencingWork(natstest.JetStream(t, s.Connect()))))(t)
+		if run.PID != "b" || run.Continues.IsZero() {
+			t.Errorf("the run is %+v, want b to have resumed it", run)
+		}
+		natstest.Await(t, "the first host's Once", first)
+	})
 }
 
 func TestFenceStreamCountsOnlyConsecutiveNoResponders(t *testing.T) {
