@@ -3,6 +3,8 @@ package election_test
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -179,4 +181,35 @@ func TestJobsIgnoreRestart(t *testing.T) {
 		h.at(90)
 		h.expectStarts("0 60")
 	})
+}
+
+func TestRestartExplainsOnceThatReturningResigns(t *testing.T) {
+	returnNil := func(context.Context, *election.Term) error { return nil }
+	for name, row := range map[string]struct {
+		lead    func(context.Context, *election.Term) error
+		service bool
+		want    int32
+	}{
+		"nil":              {lead: returnNil, want: 1},
+		"nil in a service": {lead: returnNil, service: true, want: 1},
+		"an error":         {lead: func(context.Context, *election.Term) error { return errDiskFull }},
+		"its own resign":   {lead: func(ctx context.Context, term *election.Term) error { term.Resign(ctx); return nil }},
+		"a shutdown":       {lead: func(ctx context.Context, _ *election.Term) error { <-ctx.Done(); return nil }},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			var lines atomic.Int32
+			cfg := restarting
+			cfg.Service = row.service
+			cfg.Logger = natstest.OnLog(func(r slog.Record) {
+				if r.Level == slog.LevelInfo && strings.Contains(r.Message, "to keep leading") {
+					lines.Add(1)
+				}
+			})
+
+			elect(t, join(t, s, "a"), cfg).Lead(within(t, 5*time.Second), row.lead)
+			if got := lines.Load(); got != row.want {
+				t.Errorf("logged the explanation %d times, want %d", got, row.want)
+			}
+		})
+	}
 }
