@@ -26,7 +26,7 @@ import (
 // examples are the programs in examples/ that run as real processes, and what a user does with each.
 var examples = map[string]func(*testing.T, example){
 	"carts": runCarts, "cluster": runCluster, "gateway": runGateway, "jobs": runJobs, "nightly": runNightly,
-	"secure": runSecure, "sendfile": runSendFile, "shards": runShards, "watch": runWatch,
+	"secure": runSecure, "sendfile": runSendFile, "service": runService, "shards": runShards, "watch": runWatch,
 }
 
 // An example is a program that is built, and its environment.
@@ -161,6 +161,38 @@ func runSecure(t *testing.T, e example) {
 		t.Errorf("web-1 answers %v, %v", answer, err)
 	}
 	member.stop()
+}
+
+// SIGTERM finds the service with a second of accepted work, once with NATS up and once with it down.
+func runService(t *testing.T, e example) {
+	const messages = 80
+	for _, outage := range []bool{false, true} {
+		server := natstest.Start(t)
+		e.url = server.URL()
+		service := e.start()
+		caller := join(t, e.url, "caller", inShop)
+		ctx := natstest.Within(t, waitTimeout)
+		reply, err := caller.Anycast(ctx, "greet", nil)
+		for errors.Is(err, fabric.ErrNoReceiver) && ctx.Err() == nil {
+			time.Sleep(10 * time.Millisecond)
+			reply, err = caller.Anycast(ctx, "greet", nil)
+		}
+		natstest.Check(t, err)
+
+		for range messages {
+			natstest.Check(t, caller.SendMsg(ctx, &fabric.Message{To: reply.From, Mode: fabric.Reliable, Data: []byte("Ada")}))
+		}
+		natstest.Check(t, caller.Flush(ctx))
+		leave(t, caller)
+		if outage {
+			server.Stop()
+		}
+
+		service.stop()
+		if got := strings.Count(printed(service), `greeted "Ada"`); got != messages {
+			t.Errorf("outage %v: handled %d messages, want %d", outage, got, messages)
+		}
+	}
 }
 
 func inShop(c *fabric.Config) { c.Cluster = "shop" }

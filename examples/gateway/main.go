@@ -60,7 +60,7 @@ func run(ctx context.Context, cfg fabric.Config, listener net.Listener) error {
 	if err != nil {
 		return err
 	}
-	defer node.Leave(context.WithoutCancel(ctx))
+	defer drain(ctx, node)
 
 	var parts sync.WaitGroup
 	defer parts.Wait()
@@ -68,7 +68,8 @@ func run(ctx context.Context, cfg fabric.Config, listener net.Listener) error {
 	defer fail(nil)
 	g := &gateway{node: node, closing: ctx.Done(), streams: map[string][]chan []byte{}}
 	server := &http.Server{Handler: g.routes(), ReadHeaderTimeout: clientTimeout}
-	parts.Go(func() { fail(node.Handle(ctx, 1, g.handle)) }) // one worker keeps the order
+	// One worker keeps the order.
+	go func() { fail(node.Handle(context.WithoutCancel(ctx), 1, g.handle)) }()
 	parts.Go(func() { fail(server.Serve(listener)) })
 	<-ctx.Done()
 
@@ -78,4 +79,13 @@ func run(ctx context.Context, cfg fabric.Config, listener net.Listener) error {
 		return err
 	}
 	return context.Cause(ctx)
+}
+
+// drain finishes the messages that the node has accepted, ends its handlers, and leaves.
+func drain(ctx context.Context, node *fabric.Node) {
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	if err := node.Drain(limited); err != nil {
+		log.Print(err)
+	}
 }

@@ -14,7 +14,6 @@ import (
 	"os"
 	"os/signal"
 	"strconv"
-	"sync"
 	"syscall"
 	"time"
 
@@ -40,14 +39,12 @@ func run(ctx context.Context, cfg fabric.Config, jobs int) error {
 	if err != nil {
 		return err
 	}
-	defer node.Leave(context.WithoutCancel(ctx))
+	defer drain(ctx, node)
 
 	// If Serve fails, Lead returns its error, so that no process runs without doing jobs.
-	var parts sync.WaitGroup
-	defer parts.Wait()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	parts.Go(func() { fail(node.Serve(ctx, "resize", 4, resize)) })
+	go func() { fail(node.Serve(context.WithoutCancel(ctx), "resize", 4, resize)) }()
 
 	// Service and Restart are not set, because nobody needs to lead once all jobs are done.
 	e, err := election.New(node, election.Config{Name: "resize"})
@@ -58,6 +55,15 @@ func run(ctx context.Context, cfg fabric.Config, jobs int) error {
 		log.Printf("%s hands out the jobs", node.PID())
 		return assignJobs(ctx, node, term, jobs)
 	})
+}
+
+// drain finishes the messages that the node has accepted, ends its handlers, and leaves.
+func drain(ctx context.Context, node *fabric.Node) {
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	defer cancel()
+	if err := node.Drain(limited); err != nil {
+		log.Print(err)
+	}
 }
 
 // assignJobs sends each job to one of the workers. If the reply is lost, the job is done again.

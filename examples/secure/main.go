@@ -13,9 +13,11 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -29,7 +31,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	err := run(ctx, os.Getenv("NATS_URL"), os.Getenv("NATS_CA"), os.Args[1], os.Getenv("NATS_PASSWORD"))
-	if err != nil {
+	if err != nil && !errors.Is(err, context.Cause(ctx)) {
 		log.Fatal(err)
 	}
 }
@@ -40,6 +42,7 @@ func run(ctx context.Context, url, ca, name, password string) error {
 		PID:     fabric.PID(name),  // the server knows the permissions of this name
 		Role:    fabric.RoleMember, // request only what the permissions allow
 		URL:     url,
+		Logger:  slog.Default(),
 		NATS: []nats.Option{
 			nats.RootCAs(ca),              // the authority that has signed the server's certificate
 			nats.UserInfo(name, password), // or nats.UserCredentials("web-1.creds")
@@ -49,11 +52,24 @@ func run(ctx context.Context, url, ca, name, password string) error {
 	if err != nil {
 		return err
 	}
-	err = node.Handle(ctx, 4, func(_ context.Context, m *fabric.Message) ([]byte, error) {
-		return fmt.Appendf(nil, "hello %s, said %s", m.From, name), nil // the server's permissions guarantee From
-	})
-	if ctx.Err() != nil {
-		err = nil // Handle returned because ctx was canceled
+	defer drain(ctx, node)
+
+	greet := func(_ context.Context, m *fabric.Message) ([]byte, error) {
+		// The server's permissions guarantee From.
+		return fmt.Appendf(nil, "hello %s, said %s", m.From, name), nil
 	}
-	return errors.Join(err, node.Leave(context.WithoutCancel(ctx)))
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	go func() { fail(node.Handle(context.WithoutCancel(ctx), 4, greet)) }()
+	<-ctx.Done()
+	return context.Cause(ctx)
+}
+
+// drain finishes the messages that the node has accepted, ends its handlers, and leaves.
+func drain(ctx context.Context, node *fabric.Node) {
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	defer cancel()
+	if err := node.Drain(limited); err != nil {
+		log.Print(err)
+	}
 }

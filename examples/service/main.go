@@ -1,5 +1,6 @@
 // Command service handles requests until it receives SIGINT or SIGTERM, and then finishes those that it has
 // accepted. Start as many processes as you like: each request goes to one of them.
+// A process also handles the messages that are sent to its PID.
 //
 //	go run ./examples/service &
 //	fabric-node anycast -k shop greet Ada
@@ -24,8 +25,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	cfg := fabric.Config{Cluster: "shop", Env: os.Getenv("FABRIC_ENV"), Login: login.Find, Logger: slog.Default()}
-	cfg.Inbox.OnFull = fabric.DropNewest // nothing reads the inbox, so senders must not wait for it
-	if err := serve(ctx, cfg, greet); err != nil {
+	if err := serve(ctx, cfg, greet); err != nil && !errors.Is(err, context.Cause(ctx)) {
 		log.Fatal(err)
 	}
 }
@@ -37,20 +37,33 @@ func serve(ctx context.Context, cfg fabric.Config, handle func(context.Context, 
 		return err
 	}
 	log.Printf("%s serves greet", node.PID())
-	lasting := context.WithoutCancel(ctx) // the handlers continue while the node drains
-	served := make(chan error, 1)
-	go func() { served <- node.Serve(lasting, "greet", 8, handle) }()
-	select {
-	case err = <-served:
-	case <-ctx.Done():
-	}
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
+	defer drain(ctx, node)
+
+	// A signal does not cancel the handlers, but an error of Serve or Handle ends the program.
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	go func() { fail(node.Serve(context.WithoutCancel(ctx), "greet", 8, handle)) }()
+	go func() { fail(node.Handle(context.WithoutCancel(ctx), 8, handle)) }()
+	<-ctx.Done()
+	return context.Cause(ctx)
+}
+
+// drain finishes the messages that the node has accepted, ends its handlers, and leaves.
+func drain(ctx context.Context, node *fabric.Node) {
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
-	return errors.Join(err, node.Drain(limited)) // Drain stops new requests, waits for the accepted ones, and ends Serve
+	if err := node.Drain(limited); err != nil {
+		log.Print(err)
+	}
 }
 
 // greet handles one request.
-func greet(_ context.Context, m *fabric.Message) ([]byte, error) {
-	time.Sleep(100 * time.Millisecond) // the work
-	return fmt.Appendf(nil, "hello %s", m.Data), nil
+func greet(ctx context.Context, m *fabric.Message) ([]byte, error) {
+	select {
+	case <-time.After(100 * time.Millisecond): // the work, such as a database query under ctx
+		log.Printf("greeted %q", m.Data)
+		return fmt.Appendf(nil, "hello %s", m.Data), nil
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
 }

@@ -2,6 +2,9 @@ package main
 
 import (
 	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -9,43 +12,93 @@ import (
 	"github.com/natsfabric/natsfabric/fabric/fabrictest"
 )
 
-// The service is stopped while it handles a request, and still replies.
-func TestService(t *testing.T) { fabrictest.FakeTime(t, testService) }
-
-func testService(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	f := fabrictest.New(t)
-	asker, cfg := f.Join("asker"), f.Config("service")
-
-	serving, stop := context.WithCancel(ctx)
-	defer stop()
+// start runs the service. stop does what a signal does, and returns the number of handled messages.
+func start(t *testing.T, f *fabrictest.Fabric) (stop func() int32) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cfg := f.Config("service")
+	var handled atomic.Int32
 	ended := make(chan error, 1)
 	go func() {
-		ended <- serve(serving, cfg, func(ctx context.Context, m *fabric.Message) ([]byte, error) {
-			if string(m.Data) == "Bob" {
-				stop()
+		ended <- serve(ctx, cfg, func(ctx context.Context, m *fabric.Message) ([]byte, error) {
+			reply, err := greet(ctx, m)
+			if err == nil {
+				handled.Add(1)
 			}
-			return greet(ctx, m)
+			return reply, err
 		})
 	}()
-	for {
-		answer, err := asker.Anycast(ctx, "greet", []byte("Ada"))
-		if err == nil {
-			if string(answer.Data) != "hello Ada" {
-				t.Errorf("greet answers %q, want hello Ada", answer.Data)
-			}
-			break
+	time.Sleep(5 * time.Second)
+
+	return func() int32 {
+		cancel()
+		if err := <-ended; !errors.Is(err, context.Canceled) {
+			t.Errorf("serve = %v, want the cause of its context", err)
 		}
-		if ctx.Err() != nil {
+		return handled.Load()
+	}
+}
+
+func sendReliable(t *testing.T, from *fabric.Node, count int) {
+	for range count {
+		if err := from.SendMsg(t.Context(), &fabric.Message{To: "service", Mode: fabric.Reliable}); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(10 * time.Millisecond) // the service has not started yet
 	}
-	if _, err := asker.Anycast(ctx, "greet", []byte("Bob")); err != nil {
-		t.Errorf("a request that had begun was lost: %v", err)
-	}
-	if err := <-ended; err != nil {
-		t.Errorf("serve = %v, want nil", err)
-	}
+	time.Sleep(50 * time.Millisecond) // all have arrived, and none is finished
+}
+
+func TestStopFinishesAcceptedMessages(t *testing.T) {
+	fabrictest.FakeTime(t, func(t *testing.T) {
+		f := fabrictest.New(t)
+		caller := f.Join("caller")
+		stop := start(t, f)
+
+		var requests sync.WaitGroup
+		defer requests.Wait()
+		for range 20 {
+			requests.Go(func() {
+				reply, err := caller.Anycast(t.Context(), "greet", []byte("Ada"))
+				if err != nil || string(reply.Data) != "hello Ada" {
+					t.Errorf("Anycast = %v, %v, want hello Ada", reply, err)
+				}
+			})
+		}
+		sendReliable(t, caller, 30)
+		if got := stop(); got != 50 {
+			t.Errorf("handled %d messages, want 50", got)
+		}
+	})
+}
+
+func TestStopWhileNATSIsDown(t *testing.T) {
+	fabrictest.FakeTime(t, func(t *testing.T) {
+		f := fabrictest.New(t)
+		caller := f.Join("caller")
+		stop := start(t, f)
+		sendReliable(t, caller, 30)
+		f.StopServer()
+		defer f.StartServer()
+
+		began := time.Now()
+		if got := stop(); got != 30 {
+			t.Errorf("handled %d messages, want 30", got)
+		}
+		if took := time.Since(began); took > 15*time.Second {
+			t.Errorf("stopped after %v, want at most 15s", took)
+		}
+	})
+}
+
+func TestErrorOfServeEndsTheProgram(t *testing.T) {
+	fabrictest.FakeTime(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		cfg := fabrictest.New(t).Config("service")
+		cfg.Inbox.Off = true
+
+		err := serve(ctx, cfg, greet)
+		if _, ok := errors.AsType[*fabric.ConfigError](err); !ok {
+			t.Errorf("serve = %v, want the ConfigError of Serve", err)
+		}
+	})
 }
