@@ -120,12 +120,14 @@ func openShellSession(t *testing.T) *shellSession {
 	return s
 }
 
-// patchMain applies a diff of context lines and added lines to main.go.
+// patchMain applies a diff of context lines, added lines and removed lines to main.go.
 func (s *shellSession) patchMain(diff string) {
 	s.t.Helper()
 	var before, after string
 	for line := range strings.Lines(diff) {
-		after += line[1:]
+		if line[0] != '-' {
+			after += line[1:]
+		}
 		if line[0] != '+' {
 			before += line[1:]
 		}

@@ -27,7 +27,8 @@ const scope = "github.com/natsfabric/natsfabric/fabric/otelfabric"
 type Trace struct {
 	// Provider makes the spans. Default: the provider that is global when the middleware is applied.
 	Provider trace.TracerProvider
-	// Propagator writes and reads the headers. Default: W3C Trace Context.
+	// Propagator writes and reads the headers. Default: W3C Trace Context, which carries no
+	// baggage. The global propagator is used only if you pass it here.
 	Propagator propagation.TextMapPropagator
 }
 
