@@ -11,7 +11,7 @@ const minSweepInterval = 250 * time.Millisecond
 
 // awaitRoom waits until the full backlog may have shrunk, or until ctx ends. A worker checks a
 // message's deadline only when its key is free. So without a sweep, the expired requests behind one
-// hung call would occupy the backlog for good.
+// hung call would occupy the backlog forever.
 func (k *keyQueues) awaitRoom(ctx context.Context) {
 	var sweepDue <-chan time.Time
 	if delay, ok := k.sweepDelay(); ok {

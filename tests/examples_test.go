@@ -163,7 +163,7 @@ func runSecure(t *testing.T, e example) {
 	member.stop()
 }
 
-// SIGTERM finds the service with a second of accepted work, once with NATS up and once with it down.
+// SIGTERM finds the service with a second of accepted work, with NATS up and with it down.
 func runService(t *testing.T, e example) {
 	const messages = 80
 	for _, outage := range []bool{false, true} {
