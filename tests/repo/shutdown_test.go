@@ -1,7 +1,9 @@
 package repo
 
 import (
+	"maps"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -9,7 +11,8 @@ import (
 )
 
 // TestProgramsShutDownInOneForm checks the code that readers copy: the blocks of the documents, the
-// package comments and the examples. TestManualProgramsFinishTheirWork runs that form.
+// package comments, the example programs and the Example functions.
+// TestManualProgramsFinishTheirWork runs that form.
 func TestProgramsShutDownInOneForm(t *testing.T) {
 	programs := map[string]string{}
 	for _, path := range checkout.Documents(t) {
@@ -24,6 +27,7 @@ func TestProgramsShutDownInOneForm(t *testing.T) {
 			programs[f.Name] = f.AST.Doc.Text()
 		}
 	}
+	maps.Copy(programs, exampleFunctions(t))
 
 	for path, code := range programs {
 		if advice := shutdownAdvice(code); advice != "" {
@@ -32,8 +36,16 @@ func TestProgramsShutDownInOneForm(t *testing.T) {
 	}
 }
 
-// unawaitedPart matches a goroutine that runs a part of the program, and passes its error on.
-var unawaitedPart = regexp.MustCompile(`\bgo func\(\) \{\s*\w+\(.*\bnode\b`)
+var (
+	// joinedNode matches the assignment of a new node, and captures the variable's name.
+	joinedNode = regexp.MustCompile(`(\w+), err :?= fabric\.Join\(`)
+	// unawaitedPart matches the first line of a goroutine that runs a part of the program, and
+	// passes its error on.
+	unawaitedPart = regexp.MustCompile(`\bgo func\(\) \{\s*\w+\(.*\bnode\b.*`)
+	// awaitedHandler matches a part that handles messages. The program would wait for it before
+	// the Drain that ends it, or else cancel its handlers.
+	awaitedHandler = regexp.MustCompile(`parts\.Go\(func\(\)[^{]*\{\s*.*\bnode\.(Handle|HandleByKey|HandleTopic|Serve)\(`)
+)
 
 // shutdownAdvice says how code must change to have the manual's form of shutdown, or returns "".
 func shutdownAdvice(code string) string {
@@ -44,13 +56,26 @@ func shutdownAdvice(code string) string {
 	)
 	count := func(text string) int { return strings.Count(code, text) }
 
+	// Groups and topics have a Leave too, so only the variables that hold a node count.
+	for _, m := range joinedNode.FindAllStringSubmatch(code, -1) {
+		code = regexp.MustCompile(`\b`+m[1]+`\.(Leave|Drain)\(`).ReplaceAllString(code, "node.$1(")
+	}
+
+	// A goroutine that a signal does not cancel handles messages, and Drain waits for those.
+	abandoned := func(part string) bool {
+		drained := count(drain) > 0 || count("defer drain(") > 0
+		return !drained || !strings.Contains(part, "(context.WithoutCancel(ctx), ")
+	}
+
 	switch {
 	case count("node.Leave(") != count(leave):
 		return "write " + leave
 	case count("node.Drain(") != count(drain), count(drain) > count(limited):
 		return "write " + limited + "...) and " + drain
-	case unawaitedPart.MatchString(code):
-		return "start the goroutine with parts.Go"
+	case awaitedHandler.MatchString(code):
+		return "handle messages outside the parts, under context.WithoutCancel(ctx), and end with " + drain
+	case slices.ContainsFunc(unawaitedPart.FindAllString(code, -1), abandoned):
+		return "start the goroutine with parts.Go; if it handles messages, pass it context.WithoutCancel(ctx), and end with " + drain
 	case count("parts.Go(") > 0 && count("parts.Wait()") == 0:
 		return "call parts.Wait"
 	}
@@ -65,6 +90,11 @@ func TestShutdownAdvice(t *testing.T) {
 		"go func() { fail(serveStats(ctx, node)) }()",
 		"go func() {\n\tfail(node.Handle(ctx, 1, greet))\n}()",
 		"parts.Go(func() { fail(serveStats(ctx, node)) })",
+		"stock, err := fabric.Join(ctx, cfg); defer stock.Leave(ctx)",
+		"go func() { fail(node.Handle(context.WithoutCancel(ctx), 1, greet)) }()",
+		"defer drain(ctx, node); go func() { fail(node.Handle(ctx, 1, greet)) }()",
+		"parts.Go(func() {\n\tfail(node.Handle(ctx, 1, greet))\n}); parts.Wait()",
+		"parts.Go(func() error { return node.Serve(ctx, name, 1, greet) }); parts.Wait()",
 	} {
 		if shutdownAdvice(code) == "" {
 			t.Errorf("shutdownAdvice(%q) is empty, want advice", code)
