@@ -108,11 +108,12 @@ func ExampleFabric_Config() {
 	defer done()
 
 	f := fabrictest.New(t)
-	node, err := fabric.Join(t.Context(), f.Config("web-1"))
+	ctx := t.Context()
+	node, err := fabric.Join(ctx, f.Config("web-1"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer node.Leave(t.Context())
+	defer node.Leave(context.WithoutCancel(ctx))
 	fmt.Println(node.PID(), "has joined", node.Cluster())
 	// Output: web-1 has joined test
 }

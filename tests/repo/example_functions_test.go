@@ -14,7 +14,7 @@ func exampleFunctions(t *testing.T) map[string]string {
 	t.Helper()
 	function := regexp.MustCompile(`(?ms)^func (Example\w*)\(\) \{$.*?^\}$`)
 	examples := map[string]string{}
-	for _, path := range checkout.Files(t, "_test.go") {
+	for _, path := range checkout.Files(t, ".go") {
 		source := checkout.Read(t, path)
 		if !strings.Contains(source, "\nfunc Example") {
 			continue
