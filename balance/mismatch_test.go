@@ -9,6 +9,7 @@ import (
 )
 
 func TestMismatchNamesTheSettings(t *testing.T) {
+	natstest.Medium(t)
 	for want, tt := range map[string]struct{ group, member Config }{
 		"Layout is Sticky here and Contiguous in the group":     {Config{}, Config{Layout: Sticky}},
 		"Mode is StrictEpoch here and StrictIndex in the group": {Config{Mode: StrictIndex}, Config{Mode: StrictEpoch}},

@@ -36,6 +36,7 @@ func (b *fixture) runUntilCrash(ctx context.Context, pid string, cfg Config, kil
 // A message ends each process that gets it, while 63 others are at handlers. It is skipped after three processes, although the
 // first one had no time to say anything. No other message is skipped.
 func TestOnlyTheCrashingMessageIsSkipped(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(5*64, 64)
 		const poison = 2*64 + 9

@@ -80,6 +80,7 @@ func TestPartitionedStream(t *testing.T) {
 // A failing key of a filtered group waits alone, keeps its messages when its partition moves, and can be skipped and retried.
 // It never gets a message of its key whose subject the group does not read.
 func TestFilteredGroupWithFailingKey(t *testing.T) {
+	natstest.Medium(t)
 	for name, cfg := range map[string]Config{
 		"subjects":    {Subjects: []string{"orders.*.new", "orders.0.new"}},
 		"partitioned": {Subjects: []string{"orders.*.*.new"}, PartitionToken: 3},
@@ -140,6 +141,7 @@ func TestFilteredGroupWithFailingKey(t *testing.T) {
 
 // Messages without a valid partition number are counted once, whether they are older than the transform or get past it.
 func TestInvalidPartitionNumbers(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publishTo("orders.ada", "orders.ada.4.new", "orders.ada.01.new", "orders.ada.x")
 		b.partition(4)

@@ -14,6 +14,7 @@ import (
 
 // Another handler runs until it is told to stop. The next member gets both messages.
 func TestGoexitMakesHandlePanic(t *testing.T) {
+	natstest.Medium(t)
 	for _, in := range []string{"handler", "OnSkip", "straggler"} {
 		natstest.RunBubble(t, in, func(t *testing.T, s *natstest.Server) {
 			b := newFixture(t, s)

@@ -54,6 +54,7 @@ func TestReadLagFailsIfServerDeliversNothing(t *testing.T) {
 
 // A key whose handler runs while its partition moves is stuck only when the handler has run for long.
 func TestStragglerIsNotStuck(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		h, release := b.uncancelable(b.record)
 		a := b.join("a", Config{}, h)

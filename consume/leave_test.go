@@ -15,6 +15,7 @@ import (
 // A redelivery cannot move without its handler, so the member must wait for as long as that takes to finish, without an
 // error or the advice to restart it.
 func TestLeaveWaitsForSlowRedelivery(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		keys := strings.Fields("a b c d e f g h")
 		b.skipFirst(keys...)
@@ -47,6 +48,7 @@ func TestLeaveWaitsForSlowRedelivery(t *testing.T) {
 // A handler may see the end of Handle's context before that of its own, for example because it has
 // canceled that context itself. Its error must not use up an attempt.
 func TestHandlerEndsTheContextOfHandle(t *testing.T) {
+	natstest.Medium(t)
 	cases := map[string]struct {
 		result   error
 		wantLeft uint64

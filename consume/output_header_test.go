@@ -31,6 +31,7 @@ func TestCheckOutputHeader(t *testing.T) {
 
 // The first attempt has a header that would empty the stream. The second has the longest one that is allowed.
 func TestOutputsKeepTheirHeaders(t *testing.T) {
+	natstest.Medium(t)
 	for _, tt := range []struct {
 		form      string
 		straggler bool

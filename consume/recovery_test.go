@@ -50,6 +50,7 @@ func TestBacklogAfterCrash(t *testing.T) {
 
 // Without Attempts, a message that crashes its process is never skipped. Operators see it after it has done so three times.
 func TestCrashingMessageIsShown(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(10, 10)
 		for i := range 4 {

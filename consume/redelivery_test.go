@@ -116,6 +116,7 @@ func TestSkipHangingRedelivery(t *testing.T) {
 
 // A redelivery that hangs does not stop the partitions that move. Their next owner repeats the attempt.
 func TestHangingRedeliveryDuringMove(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		keys := strings.Fields("a b c d e f g h")
 		b.skipFirst(keys...)

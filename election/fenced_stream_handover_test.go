@@ -61,6 +61,7 @@ func TestFenceStreamWithAWrongDomainHandsOver(t *testing.T) {
 
 // A link to another domain that is down looks like a wrong domain.
 func TestWorkOutlastsAStreamWithoutResponders(t *testing.T) {
+	natstest.Medium(t)
 	type work = func(context.Context, *election.Term) error
 	for name, tt := range map[string]struct {
 		run          func(context.Context, *election.Election, work) error

@@ -21,6 +21,7 @@ func (s singleTime) Next(t time.Time) time.Time {
 
 // A job is due only at 10 s, and fails after two seconds. Each ends when that run has finished.
 func TestLastTimeOfAScheduleIsFinished(t *testing.T) {
+	natstest.Medium(t)
 	type script func(h *jobHosts, restart func())
 	for name, tt := range map[string]struct {
 		script script

@@ -12,6 +12,7 @@ import (
 // Host a runs a job that takes 70 s, and b calls in the same period of 20 s. If b gave up, its
 // caller would retry it, and that call would run the job again.
 func TestCallWaitsForTheLongRunOfItsPeriod(t *testing.T) {
+	natstest.Medium(t)
 	const period = 20 * time.Second
 	for name, tt := range map[string]struct {
 		script  func(h *jobHosts)

@@ -102,6 +102,7 @@ func TestCrontabJobIsRetriedOnAnotherHost(t *testing.T) {
 // Two hosts call a crontab job that always fails. Whatever happens after the first attempt, the job fails three times, and the
 // hosts that are left return the last attempt.
 func TestRetriesOfACrontabJobSurvive(t *testing.T) {
+	natstest.Medium(t)
 	for name, tt := range map[string]struct {
 		fault   func(h *jobHosts)
 		results string

@@ -72,6 +72,7 @@ func TestTimesThatPassDuringARun(t *testing.T) {
 
 // NATS loses the bucket while two hosts follow a job. The hosts need about half a minute to return.
 func TestJobAfterALostBucket(t *testing.T) {
+	natstest.Medium(t)
 	for name, tt := range map[string]struct {
 		lostAt, checkAt time.Duration
 		takes           time.Duration

@@ -23,6 +23,7 @@ func startLead(ctx context.Context, e *election.Election, f func(context.Context
 }
 
 func TestRestartBacksOff(t *testing.T) {
+	natstest.Medium(t)
 	const ms = time.Millisecond
 	for name, finish := range map[string]func(context.Context, *election.Term) error{
 		"an error":        func(context.Context, *election.Term) error { return errDiskFull },

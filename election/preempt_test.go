@@ -16,6 +16,7 @@ import (
 // The preferred host's program fails at once, and is restarted under a new PID. It waits longer for each preemption, whichever
 // of the other hosts leads. One long term ends the backoff.
 func TestPreemptionBacksOff(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		ctx, stop := context.WithCancel(t.Context())
 		for _, pid := range []string{"spare-1", "spare-2"} {

@@ -30,6 +30,7 @@ func TestJoinWaitsForTheMailStreams(t *testing.T) {
 // A new cluster counts some of its servers as offline at first. And while another new fabric tests
 // how much storage there is, none may be left for a moment.
 func TestJoinRetriesATemporaryRefusalOfAStream(t *testing.T) {
+	natstest.Medium(t)
 	const (
 		offline   = `{"error":{"code":400,"err_code":10005,"description":"no suitable peers for placement, peer offline"}}`
 		noStorage = `{"error":{"code":500,"err_code":10047,"description":"insufficient storage resources available"}}`

@@ -35,6 +35,7 @@ func isFree(b *fabric.Node) bool { return b.Stats().Assembling == 0 }
 // kept. The receiver frees the memory, and the sender learns that the message may be lost. Its later
 // messages arrive.
 func TestLargeStalls(t *testing.T) {
+	natstest.Medium(t)
 	for _, mode := range []fabric.Mode{fabric.Reliable, fabric.Acked} {
 		natstest.RunBubble(t, mode.String(), func(t *testing.T, s *natstest.Server) {
 			a, la, b := writerAndReader(t, s)

@@ -125,6 +125,7 @@ func TestLastAttemptRunsAloneUntilATimeout(t *testing.T) {
 }
 
 func TestOnlyALastAttemptAfterTwoCrashesRunsAlone(t *testing.T) {
+	natstest.Medium(t)
 	cases := map[string]struct{ attempts, crashes int }{
 		"one crash":     {attempts: 2, crashes: 1},
 		"attempts left": {attempts: 4, crashes: 2},
@@ -170,6 +171,7 @@ func TestManyAttemptsCountAcrossALeave(t *testing.T) {
 // The server's count includes lost deliveries. So it replaces the stored attempts only if the bucket
 // refuses them for a reason that may last.
 func TestAttemptsLeftAfterARefusedWrite(t *testing.T) {
+	natstest.Medium(t)
 	const attempts, lost = 5, 2
 	cases := map[string]struct {
 		errCode jetstream.ErrorCode

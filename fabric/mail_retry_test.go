@@ -91,6 +91,7 @@ func sendMailAsync(t *testing.T, a *fabric.Node, data string) <-chan error {
 // A message that may be stored is not said to be refused, whatever the server answers to its other attempts. Nor is
 // it repeated once the server has forgotten its id, however long its caller waits.
 func TestMailRefusedAgain(t *testing.T) {
+	natstest.Medium(t)
 	const refused = `{"error":{"code":400,"err_code":%d,"description":"d"},"stream":"fab_c_production_mail"}`
 	deadlines := map[string]time.Duration{`{"error":{"code":503,"err_code":10008,"description":"busy"}}`: 2 * time.Minute}
 	for _, code := range []int{10077, 10054, 10023, 10071, 10008} {
@@ -191,6 +192,7 @@ func TestPlainMailWithAReusedSequenceNumber(t *testing.T) {
 // When the mail stream has a leader again, whatever time that took, mail flows within the
 // time of an attempt: for a sender, and for a receiver who had lost the mailbox.
 func TestMailAfterElection(t *testing.T) {
+	natstest.Medium(t)
 	for _, without := range []time.Duration{500 * time.Millisecond, 4 * time.Second, 8 * time.Second, 16 * time.Second} {
 		natstest.RunBubble(t, without.String(), func(t *testing.T, s *natstest.Server) {
 			a := join(t, s, "a")

@@ -184,6 +184,7 @@ func TestMailWithinServerLimits(t *testing.T) {
 // Large messages cross a link of 4 Mbit/s once each, also if that takes longer than callers without a deadline wait for
 // a silent server. Their sender keeps its lease.
 func TestMailOnSlowNetwork(t *testing.T) {
+	natstest.Medium(t)
 	const count, size, rate = 10, 900_000, 500_000
 	for _, shared := range []bool{false, true} {
 		natstest.RunBubble(t, fmt.Sprint("shared connection=", shared), func(t *testing.T, s *natstest.Server) {

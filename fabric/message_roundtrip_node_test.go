@@ -232,6 +232,7 @@ func (p messagePath) sendAndCheck(t *testing.T, a *fabric.Node, m *randomMessage
 // for a documented reason, or arrives once and equal, and so does its reply. In fake time,
 // concurrent messages are a burst, so most of them are queued or batched.
 func TestAcceptedMessagesArriveEqual(t *testing.T) {
+	natstest.Medium(t)
 	seeds := 2
 	if !natstest.Quick() {
 		seeds = 30

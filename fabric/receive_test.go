@@ -162,6 +162,7 @@ func TestInboxFull(t *testing.T) {
 // TestBurst sends much more than a receiver that does not receive can hold: every
 // message is either in the inbox or counted as rejected.
 func TestBurst(t *testing.T) {
+	natstest.Medium(t)
 	const senders, each, room = 4, 50_000, 65_536
 	s := startServer(t)
 	b := startNode(t, connect(t, s), "b", nil, func(c *transportConfig) { c.inbox.Messages = room })

@@ -18,6 +18,7 @@ import (
 // TestHeadersAreBatchedOnlyForMembers sends bursts with headers. Those to a member share publishes.
 // Whoever may be a plain NATS client gets one publish for each message, with a NATS header.
 func TestHeadersAreBatchedOnlyForMembers(t *testing.T) {
+	natstest.Medium(t)
 	const burst = 100
 	for _, tc := range []struct {
 		name    string

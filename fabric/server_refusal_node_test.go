@@ -96,6 +96,7 @@ func TestJoinThatCannotSucceed(t *testing.T) {
 
 // However few subscriptions the server allows, a node either joins or says that they are too few.
 func TestTooFewSubscriptions(t *testing.T) {
+	natstest.Medium(t)
 	joined := false
 	for limit := 1; !joined; limit += 2 {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {

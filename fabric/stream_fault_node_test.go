@@ -205,6 +205,7 @@ func TestStreamSurvivesIdleTimeAndShortOutages(t *testing.T) {
 // TestStreamCanceled: a stream whose context has ended is not taken for a complete one,
 // however full its window is.
 func TestStreamCanceled(t *testing.T) {
+	natstest.Medium(t)
 	for name, write := range map[string]func(*fabric.OutStream) error{
 		"window has no room for bytes": func(out *fabric.OutStream) error {
 			_, err := out.Write(make([]byte, 64<<20))

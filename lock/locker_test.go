@@ -68,6 +68,7 @@ func TestNobodyStarves(t *testing.T) {
 
 // The record changes every 2 ms, and the distant node needs 100 ms from a read to its write.
 func TestDistantNodeGetsABusyLock(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		near, link := join(t, s, "near", mutex), s.Link()
 		link.Delay(100 * time.Millisecond)

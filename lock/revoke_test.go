@@ -34,6 +34,7 @@ func wantRevokeError(t *testing.T, err error, pid fabric.PID, reason lock.Revoke
 }
 
 func TestRevokeLetsDoFinish(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b, ops := join(t, s, "a", mutex), join(t, s, "b", mutex), operator(t, s)
 		var waiter <-chan *lock.Lock

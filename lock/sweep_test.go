@@ -30,6 +30,7 @@ func sweepBriefly(t *testing.T, p process, onWait func(int)) {
 }
 
 func TestAbandonedLocksAreRemoved(t *testing.T) {
+	natstest.Medium(t)
 	for name, sweep := range map[string]func(*testing.T, *natstest.Server){
 		"by a coordinator that uses no locks": func(t *testing.T, s *natstest.Server) { join(t, s, "b", mutex) },
 		"by a guest that uses locks": func(t *testing.T, s *natstest.Server) {

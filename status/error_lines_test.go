@@ -18,6 +18,7 @@ import (
 
 // Snapshots and events have the lines of an error on one line, whatever kind of work has failed.
 func TestErrorWithLineBreaksIsReadable(t *testing.T) {
+	natstest.Medium(t)
 	joined := errors.Join(errors.New("fetch: status 502"), errors.New("rollback:\tconnection reset"))
 	const want = "fetch: status 502; rollback: connection reset"
 

@@ -77,6 +77,7 @@ func TestFailingRunEndsItsProcess(t *testing.T) {
 }
 
 func TestFailingPartitionIsReported(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c := newTestFabric(t, s, "a", "b")
 		var failure atomic.Pointer[error] // of partition 1 at b; nil while that runs well

@@ -128,6 +128,7 @@ func TestInterruptedLeaderHasNotFailed(t *testing.T) {
 }
 
 func TestFailingWorkers(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c, began := newTestFabric(t, s, "a", "b"), time.Now()
 		ready, session := probe.Handler(t.Context(), c.members["b"]), inside.Host(c.members["b"]).Session

@@ -249,6 +249,7 @@ func TestRunningJobIsListed(t *testing.T) {
 
 // A job with a schedule is listed before its first run. It is overdue if its hosts have gone by then.
 func TestNewJobIsListed(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		node := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", Conn: s.Connect(), Guest: true}))(t)
 		e := natstest.Must(election.New(node, election.Config{Name: "x"}))(t)

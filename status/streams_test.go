@@ -92,6 +92,7 @@ func TestConsumerThatCannotRead(t *testing.T) {
 }
 
 func TestConsumerThatCannotStoreOutputs(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		o := newOrderStream(t, s, jetstream.StreamConfig{})
 		bills := jetstream.StreamConfig{
@@ -251,6 +252,7 @@ func TestMessagesWithAnInvalidPartition(t *testing.T) {
 
 // A group that reads a part of its stream cannot count its losses. It reports possible ones, with or without members.
 func TestPossibleLossIsAProblem(t *testing.T) {
+	natstest.Medium(t)
 	for name, cfg := range map[string]consume.Config{"partitions": partitionedStream, "subjects": {Subjects: []string{"orders.*.1"}}} {
 		t.Run(name, func(t *testing.T) {
 			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {

@@ -25,6 +25,7 @@ func reachStorageLimit(s *natstest.Server) (undo func()) {
 
 // Whatever kinds of process a fabric has, a storage limit is its only root cause, and nothing else is advised.
 func TestStorageLimitIsTheOnlyCause(t *testing.T) {
+	natstest.Medium(t)
 	longLease := func(c *fabric.Config) { c.Lease = time.Minute }
 	for name, tt := range map[string]struct {
 		start func(t *testing.T, s *natstest.Server)

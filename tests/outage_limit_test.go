@@ -20,6 +20,7 @@ import (
 // An outage that is longer by a fifth of the lease must end them at the worst moment, which shows that the
 // limit is not needlessly low.
 func TestOutageLimit(t *testing.T) {
+	natstest.Medium(t)
 	for _, tt := range []struct{ lease, grace time.Duration }{
 		{fabric.DefaultLease, time.Second}, // the defaults of strict groups and of fabric-node lead
 		{15 * time.Second, time.Second},

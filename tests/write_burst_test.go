@@ -245,6 +245,7 @@ func (f *slowFabric) checkBurst(start func(*slowFabric, int), units int) {
 // The old holder stores a last checkpoint and the new one reads it, while each of their nodes has a
 // thousand other checkpoints waiting.
 func TestHandoversDoNotWaitForCheckpoints(t *testing.T) {
+	natstest.Medium(t)
 	type values interface {
 		Get(context.Context, string) ([]byte, error)
 		Put(context.Context, string, []byte) error

@@ -21,6 +21,8 @@ jobs:
         with:
           go-version: "1.26"
       - run: go test -timeout 15m ./...
+        env:
+          FABRIC_TEST: medium
   test-386:
     runs-on: ubuntu-latest
     timeout-minutes: 30

@@ -120,6 +120,7 @@ func (f tripwire) Write(p []byte) (int, error) {
 // On a real network, users feel round trips. Each case runs against a fabric that has a member, and counts them until Join returns,
 // until the first output, or until a wrapper starts its command.
 func TestRoundTrips(t *testing.T) {
+	natstest.Medium(t)
 	testenv.SetHome(t)
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGUSR2) // the goroutines of os/signal must not start in a bubble

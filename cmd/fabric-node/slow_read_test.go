@@ -168,6 +168,7 @@ func TestCommandsGiveUpOnSilence(t *testing.T) {
 
 // The account replies while the bucket's stream does not, as when that stream's leader hangs.
 func TestDoctorTellsASilentBucketFromAStall(t *testing.T) {
+	natstest.Medium(t)
 	inCommandBubble(t, func(t *testing.T, s *natstest.Server) {
 		nc := s.Connect()
 		for _, c := range []struct {

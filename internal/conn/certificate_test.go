@@ -63,6 +63,7 @@ func (d oneServerDialer) Dial(_, address string) (net.Conn, error) {
 }
 
 func TestReconnectNamesTheCertificate(t *testing.T) {
+	natstest.Medium(t)
 	const (
 		expired  = -48 * time.Hour
 		valid    = -time.Hour

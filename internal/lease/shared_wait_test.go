@@ -61,6 +61,7 @@ func TestWaitersShareOneWatch(t *testing.T) {
 // A process takes claims of ever new names, and gives them back. The session keeps those that it still holds,
 // and few others.
 func TestSessionForgetsUnusedClaims(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := start(t, s, "a")
 		const names, kept = 400, 40

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 // TestSeen: the newest 65 536 ids are known, whatever came before, and not twice as many
@@ -37,6 +39,7 @@ func TestSeen(t *testing.T) {
 
 // A duplicate of a recent ID is detected, even just before and just after a generation becomes full.
 func TestSeenAcrossAFullGeneration(t *testing.T) {
+	natstest.Medium(t)
 	for _, total := range []int{1, idsPerGeneration - 1, idsPerGeneration, idsPerGeneration + 1, 2*idsPerGeneration - 1, 2 * idsPerGeneration, 2*idsPerGeneration + 1} {
 		for _, age := range []int{1, idsPerGeneration / 2, idsPerGeneration} { // the age of the duplicated ID
 			if age > total {

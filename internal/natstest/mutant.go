@@ -32,6 +32,7 @@ type Suite struct{ Pkg, Run string }
 func Mutants(t *testing.T, root string, run bool, mutants []Mutant) {
 	t.Helper()
 	if !run {
+		Medium(t)
 		checker := newTypeChecker(t, root, mutants)
 		testNames := map[string][]string{} // by package
 		for _, m := range mutants {

@@ -32,7 +32,9 @@ type watchdog struct {
 
 // bubbleCPULimit returns several times the processor time of the longest bubble in such a run.
 func bubbleCPULimit() time.Duration {
-	limit := map[runSize]time.Duration{quickRun: time.Minute, gateRun: 3 * time.Minute, slowRun: 8 * time.Minute}[size()]
+	limit := map[runSize]time.Duration{
+		quickRun: time.Minute, mediumRun: time.Minute, gateRun: 3 * time.Minute, slowRun: 8 * time.Minute,
+	}[size()]
 	if Race {
 		return 8 * limit
 	}

@@ -159,6 +159,7 @@ func TestMessages(t *testing.T) {
 
 // A node can answer the sender of a message, even if the news that the sender has joined comes later.
 func TestAnswerANewcomer(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		start(t, s, "n0", cluster.Config{})
 		n1, _, link := start(t, s, "n1", cluster.Config{})

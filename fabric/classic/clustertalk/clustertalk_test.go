@@ -125,6 +125,7 @@ func TestBroadcast(t *testing.T) {
 }
 
 func TestHugeMessages(t *testing.T) {
+	natstest.Medium(t)
 	servers := start(t, 2)
 	const count, size = 10, 10_000_000
 	go func() {

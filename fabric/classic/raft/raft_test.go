@@ -78,6 +78,7 @@ func counts(servers []cluster.Server, want func(pid int) int) [][]int {
 // The load test of vibhor1403/Raft: random sends and broadcasts among five, and every
 // message counted. Here they are in order, too.
 func TestClusterLoad(t *testing.T) {
+	natstest.Medium(t)
 	const total, sends = 5, 100_000
 	servers := start(t)
 	want := make([][]int, total+1)
@@ -157,6 +158,7 @@ func TestBroadcast(t *testing.T) {
 // been started, and it receives everything when it is. In mode Durable it need not have
 // run ever before.
 func TestAvailability(t *testing.T) {
+	natstest.Medium(t)
 	const total, each = 5, 200
 	s := natstest.Start(t)
 	pids := []int{1, 2, 3, 4, 5}
