@@ -70,3 +70,14 @@ func CountHeartbeatReceivers(s *Server) (n int) {
 	}
 	return n
 }
+
+// FailWithFullDisk leaves s as a failed write does. Its disk has room, so s then restarts itself.
+func FailWithFullDisk(s *Server) error {
+	i := s.current()
+	err := i.srv.ShutdownJetStream()
+	i.log.Errorf("Critical write error: %v", errDiskFull)
+	return err
+}
+
+// AwaitVoterCheck waits until s has compared its cluster's voters with its routes.
+func AwaitVoterCheck(s *Server) { s.current().voters.wg.Wait() }
