@@ -164,8 +164,9 @@ func runClusterOnThreeHosts(t *testing.T, e example) {
 	})
 	awaitResponse(t, http.MethodGet, notes+"expired", "", "404")
 
-	replicas[1].stop()
+	replicas[1].signal(syscall.SIGTERM)
 	replicas[2].stop()
+	replicas[1].succeeds()
 	if got := strings.Count(printed(replicas...), "applied migration"); got != 1 {
 		t.Errorf("%d migrations were applied, want 1:\n%s", got, printed(replicas...))
 	}

@@ -14,6 +14,8 @@
 //	cluster -store /var/lib/shop -http :8080 \
 //		-credentials secrets/server.json -routes a:6222,b:6222,c:6222
 //
+// Run no more replicas than routes: an extra one counts for the majority even after it is gone.
+//
 // Nobody is authenticated over HTTP, so put your own check in front of the handlers. To keep the
 // notes of the one process, copy its store with "fabric-node server migrate".
 package main
@@ -40,6 +42,11 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/fabric/login"
 )
+
+// serverStopDelay is how long a replica keeps its server running after its node has left. If all
+// replicas stop at once, the idle ones would otherwise take the majority away, and the busy one
+// could not store its last step. It must cover that step, and every stop takes this much longer.
+const serverStopDelay = 5 * time.Second
 
 func main() {
 	var cfg embedded.Config
@@ -103,6 +110,9 @@ func run(ctx context.Context, cfg embedded.Config, httpAddr string) error {
 	}
 	if err := srv.AwaitCluster(ctx); err != nil {
 		return err
+	}
+	if len(cfg.Routes) > 1 {
+		defer time.Sleep(serverStopDelay) // after Leave, and before Shutdown
 	}
 
 	node, err := fabric.Join(ctx, fabric.Config{
