@@ -48,6 +48,10 @@ func TestPipeCarriesHeaders(t *testing.T) {
 		check("the reply to "+op, a.awaitLine(fields{"type": "result", "id": 2})["data"], "hello")
 	}
 
+	a.send(`{"op":"send","to":"b","header":{"tracestate":"a=1,b=2","tenant":["x","y"]}}`)
+	check("a string beside a list", b.awaitLine(fields{"type": "message"})["header"],
+		map[string]any{"tracestate": []any{"a=1,b=2"}, "tenant": []any{"x", "y"}})
+
 	a.send(`{"op":"send","to":"b","id":3,"header":{"Nats-Stream":["S"]}}`)
 	refusal, _ := a.awaitLine(fields{"type": "result", "id": 3})["error"].(map[string]any)
 	check("the code for a reserved header", refusal["code"], float64(exit.Usage))
