@@ -36,6 +36,9 @@ type viewer struct {
 	nextEvent    uint64 // the running number of the next history event
 	historyFrom  time.Time
 	historySent  bool
+	// acceptsPatches is set if the client has asked for a snapshotPatch in place of a snapshotDiff.
+	// A tab that stays open during an upgrade keeps its script, which may not know patches.
+	acceptsPatches bool
 }
 
 // serveEvents streams the current state and then its changes, until the client disconnects.
@@ -47,7 +50,7 @@ func (p *Page) serveEvents(w http.ResponseWriter, r *http.Request) {
 	defer p.watcher.AddViewer()()
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("X-Accel-Buffering", "no") // for nginx
-	v := &viewer{page: p, w: w, control: http.NewResponseController(w)}
+	v := &viewer{page: p, w: w, control: http.NewResponseController(w), acceptsPatches: r.URL.Query().Has("patches")}
 	if err := v.control.SetReadDeadline(time.Time{}); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return
 	}
@@ -100,6 +103,9 @@ func (v *viewer) sendSnapshot(s statuswatch.Snapshot) error {
 	v.lastSnapshot = s.Number
 	f := v.page.encode(s)
 	if f.diff != nil && last == s.Number-1 {
+		if v.acceptsPatches {
+			return v.send("patch", f.patch())
+		}
 		return v.send("change", f.diff())
 	}
 	if s.Fabric != nil && (s.Outage == nil || last == 0) {

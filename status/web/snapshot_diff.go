@@ -2,8 +2,10 @@ package web
 
 import (
 	"encoding/json"
+	"maps"
 	"math"
 	"reflect"
+	"slices"
 	"sync"
 
 	"github.com/natsfabric/natsfabric/fabric"
@@ -22,6 +24,7 @@ type encodedSnapshot struct {
 	number uint64
 	full   func() []byte // returns the whole fabric
 	diff   func() []byte // returns a snapshotDiff; nil if there is no previous snapshot
+	patch  func() []byte // returns a snapshotPatch; nil if diff is
 }
 
 // encode returns the encoding of s, which it caches until the next snapshot.
@@ -32,6 +35,7 @@ func (p *Page) encode(s statuswatch.Snapshot) encodedSnapshot {
 		p.encoded = encodedSnapshot{number: s.Number, full: sync.OnceValue(func() []byte { return marshal(s.Fabric) })}
 		if s.Previous != nil {
 			p.encoded.diff = sync.OnceValue(func() []byte { return marshal(diffSnapshots(s.Previous, s.Fabric)) })
+			p.encoded.patch = sync.OnceValue(func() []byte { return marshal(newSnapshotPatch(s.Previous, s.Fabric)) })
 		}
 	}
 	return p.encoded
@@ -74,6 +78,41 @@ func diffSnapshots(before, now *status.Fabric) snapshotDiff {
 		}
 	}
 	return d
+}
+
+// A snapshotPatch is a snapshotDiff whose Fabric also omits the unchanged jobs and elections. With
+// thousands of jobs, those are nearly all of a snapshot.
+type snapshotPatch struct {
+	snapshotDiff
+	RemovedJobs      []string `json:"removed_jobs,omitempty"`
+	RemovedElections []string `json:"removed_elections,omitempty"`
+}
+
+func newSnapshotPatch(before, now *status.Fabric) snapshotPatch {
+	p := snapshotPatch{snapshotDiff: diffSnapshots(before, now)}
+	p.Fabric.Jobs, p.RemovedJobs = diffByName(before.Jobs, now.Jobs,
+		func(j *status.Job) string { return j.Name })
+	p.Fabric.Elections, p.RemovedElections = diffByName(before.Elections, now.Elections,
+		func(e *status.Election) string { return e.Name })
+	return p
+}
+
+// diffByName returns the items that are new or have changed, and the names of those that are gone.
+func diffByName[T any](before, now []T, nameOf func(*T) string) (changed []T, removed []string) {
+	old := make(map[string]*T, len(before))
+	for i := range before {
+		old[nameOf(&before[i])] = &before[i]
+	}
+
+	changed = []T{}
+	for i := range now {
+		name := nameOf(&now[i])
+		if !reflect.DeepEqual(old[name], &now[i]) {
+			changed = append(changed, now[i])
+		}
+		delete(old, name)
+	}
+	return changed, slices.Sorted(maps.Keys(old))
 }
 
 // rendersSame reports whether two states of a member look the same on the dashboard.

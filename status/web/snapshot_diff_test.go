@@ -2,12 +2,16 @@ package web
 
 import (
 	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/statuswatch"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -78,6 +82,38 @@ func TestDifference(t *testing.T) {
 		for i := range after {
 			if m := &c.now.Members[i]; after[i].PID != m.PID || !reflect.DeepEqual(after[i].Leads, m.Leads) || inboxPercent(after[i].Vitals) != inboxPercent(m.Vitals) {
 				t.Errorf("%s: the page has %+v, want %+v", name, after[i], *m)
+			}
+		}
+	}
+}
+
+// Only a viewer that has asked for patches is spared the unchanged jobs and elections.
+func TestUpdateOfJobs(t *testing.T) {
+	before := &status.Fabric{
+		Jobs:      []status.Job{{Name: "busy"}, {Name: "deleted"}, {Name: "idle"}},
+		Elections: []status.Election{{Name: "busy"}, {Name: "deleted"}, {Name: "idle"}},
+	}
+	now := &status.Fabric{
+		Jobs:      []status.Job{{Name: "busy", Result: status.Running}, {Name: "idle"}, {Name: "new"}},
+		Elections: []status.Election{{Name: "busy", PID: "a"}, {Name: "idle"}, {Name: "new"}},
+	}
+	page := &Page{}
+	for _, c := range []struct {
+		acceptsPatches bool
+		counts         map[string]int // how often the update has each text
+	}{
+		{acceptsPatches: true, counts: map[string]int{
+			"event: patch": 1, `"busy"`: 2, `"new"`: 2, `"idle"`: 0,
+			`"removed_jobs":["deleted"]`: 1, `"removed_elections":["deleted"]`: 1,
+		}},
+		{counts: map[string]int{"event: change": 1, `"busy"`: 2, `"new"`: 2, `"idle"`: 2, `"deleted"`: 0}},
+	} {
+		w := httptest.NewRecorder()
+		v := viewer{page: page, w: w, control: http.NewResponseController(w), lastSnapshot: 1, acceptsPatches: c.acceptsPatches}
+		natstest.Check(t, v.sendSnapshot(statuswatch.Snapshot{Number: 2, Previous: before, Fabric: now}))
+		for text, want := range c.counts {
+			if got := strings.Count(w.Body.String(), text); got != want {
+				t.Errorf("the update has %s %d times, want %d:\n%s", text, got, want, w.Body)
 			}
 		}
 	}

@@ -37,6 +37,26 @@ function renderWithoutData() {
 
 const scheduleRender = () => { pendingFrame ||= requestAnimationFrame(render) }
 
+// scheduleUpdate renders what the server has sent, and then pauses for twice as long as that took.
+// An expanded list of thousands of busy jobs would otherwise leave no time for the user's input.
+let updating = false, updateDue = false
+async function scheduleUpdate() {
+  updateDue = true
+  if (updating) return
+  updating = true
+  while (updateDue) {
+    scheduleRender()
+    await new Promise(requestAnimationFrame) // runs after render, in the same frame
+    updateDue = false
+    await sleep(0) // until the browser has laid out the page
+    await sleep(Math.min(2 * (Date.now() - renderedAt), maxUpdatePause))
+  }
+  updating = false
+}
+
+const maxUpdatePause = 2e3
+const sleep = ms => new Promise(resolve => setTimeout(resolve, ms))
+
 // loadPast fetches the state at state.pastTime. Only one request is in flight; if the slider has moved meanwhile, the
 // next request is for its latest position.
 let loadingPast = false
@@ -100,6 +120,13 @@ document.addEventListener('keydown', event => {
   else if (state.pastTime) rewindTo(0)
 })
 
+// patchByName applies changes to a list that is in the order of its names.
+function patchByName(items, changed, removed = []) {
+  const byName = new Map([...items, ...changed].map(item => [item.name, item]))
+  for (const name of removed) byName.delete(name)
+  return [...byName.keys()].sort().map(name => byName.get(name))
+}
+
 // eventHandlers apply the server-sent events to the state, by their name.
 const eventHandlers = {
   fabric(f) {
@@ -112,6 +139,11 @@ const eventHandlers = {
     for (const m of diff.fabric.members) members.set(m.pid, m)
     state.current = { ...diff.fabric, members: diff.order ? diff.order.map(pid => members.get(pid)) : [...members.values()] }
     state.outage = null
+  },
+  patch(patch) {
+    const jobs = patchByName(state.current.jobs, patch.fabric.jobs, patch.removed_jobs)
+    const elections = patchByName(state.current.elections, patch.fabric.elections, patch.removed_elections)
+    eventHandlers.change({ ...patch, fabric: { ...patch.fabric, jobs, elections } })
   },
   past(history) { state.history = { ...history, from: Date.parse(history.from) } },
   happened(events) {
@@ -130,14 +162,14 @@ function connect() {
   clearTimeout(reconnectTimer)
   if (document.hidden || eventSource) return
   lastEventAt = Date.now()
-  eventSource = new EventSource('events')
+  eventSource = new EventSource('events?patches')
   eventSource.onerror = handleDisconnect
   for (const [name, handle] of Object.entries(eventHandlers)) {
     eventSource.addEventListener(name, event => {
       lastEventAt = Date.now()
       state.disconnectedAt = null
       handle(JSON.parse(event.data))
-      scheduleRender()
+      scheduleUpdate()
     })
   }
 }
