@@ -27,8 +27,8 @@ func TestJobTimesInTheFuture(t *testing.T) {
 		"a pause that was ended": {ran(now, now), electionrecord.Pause{Since: ahead, Until: now, Resumed: true}, false},
 		"a small difference":     {stored: ran(now.Add(30*time.Second), now)},
 	} {
-		job := jobOf("x", &tt.stored, "", now)
-		job.setPause(tt.pause, &tt.stored, nil, now)
+		job := jobOf("x", summarizeJob(&tt.stored), "", now)
+		job.setPause(tt.pause, summarizeJob(&tt.stored), nil, now)
 		f := &Fabric{Time: now, Jobs: []Job{job}}
 		f.checkJobs()
 

@@ -100,7 +100,7 @@ func TestJobs(t *testing.T) {
 		{"a crontab without hosts", election.Job{Period: 12 * time.Hour, Runs: ended}, "", at(3, 16), Succeeded, "x is overdue: it last started 1d ago"},
 		{"a crontab", election.Job{Period: 12 * time.Hour, Runs: ended}, "", at(3, 4), Succeeded, ""},
 	} {
-		f := &Fabric{Cluster: "c", Env: fabric.DefaultEnv, Time: tt.now, Jobs: []Job{jobOf("x", &tt.stored, tt.leader, tt.now)}}
+		f := &Fabric{Cluster: "c", Env: fabric.DefaultEnv, Time: tt.now, Jobs: []Job{jobOf("x", summarizeJob(&tt.stored), tt.leader, tt.now)}}
 		f.findProblems()
 		var texts []string
 		for _, p := range f.Problems {
@@ -138,7 +138,7 @@ func TestOverdue(t *testing.T) {
 				recordJobCall(&stored, now)
 			}
 			certain := away && hour == 23 || !away && !slices.Contains(tt.away, day-1) // not between a missed call and the next
-			if _, overdue := estimateNextCall(&stored, time.Time{}, now.Add(30*time.Minute)); day >= 14 && certain && overdue != away {
+			if _, overdue := estimateNextCall(summarizeJob(&stored), time.Time{}, now.Add(30*time.Minute)); day >= 14 && certain && overdue != away {
 				t.Errorf("%s: on day %d at %d:30 the job is overdue: %t", tt.about, day, hour, overdue)
 			}
 		}
@@ -150,8 +150,8 @@ func TestMonthlyJob(t *testing.T) {
 	var stored election.Job
 	for month := range 14 {
 		first := time.Date(2027, time.February+time.Month(month), 1, 3, 0, 0, 0, time.UTC)
-		_, early := estimateNextCall(&stored, time.Time{}, first)
-		if _, late := estimateNextCall(&stored, time.Time{}, first.AddDate(0, 0, 6)); early || late != (month >= 2) {
+		_, early := estimateNextCall(summarizeJob(&stored), time.Time{}, first)
+		if _, late := estimateNextCall(summarizeJob(&stored), time.Time{}, first.AddDate(0, 0, 6)); early || late != (month >= 2) {
 			t.Errorf("overdue at the call of %v: %t; without it, six days later: %t", first, early, late)
 		}
 		recordJobCall(&stored, first)

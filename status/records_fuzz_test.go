@@ -69,7 +69,7 @@ func FuzzJobStatus(f *testing.F) {
 		if err != nil {
 			return
 		}
-		fab := &Fabric{Time: fuzzTime, Jobs: []Job{jobOf("backup", &stored, "", fuzzTime)}}
+		fab := &Fabric{Time: fuzzTime, Jobs: []Job{jobOf("backup", summarizeJob(&stored), "", fuzzTime)}}
 		if fab.Jobs[0].Result == "" {
 			t.Errorf("%s has no result", value)
 		}
