@@ -1,25 +1,25 @@
 package status
 
 import (
-	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/overduerecord"
 	"github.com/natsfabric/natsfabric/internal/work"
 )
 
-// readOverdueWork returns the records that list overdue work, in the order of their PIDs.
-func (r *reader) readOverdueWork(ctx context.Context) (records []overduerecord.Record, err error) {
-	entries, err := r.records.overdue.List(ctx)
+// parseOverdueWork returns the current records that list overdue work, in the order of their PIDs.
+func parseOverdueWork(entries []kv.Entry, serverNow time.Time) (records []overduerecord.Record) {
 	for _, e := range entries {
-		if record, ok := overduerecord.Parse(e); ok && len(record.Work) > 0 {
+		if record, ok := overduerecord.Parse(e); ok && len(record.Work) > 0 && !e.Outlived(overduerecord.TTL, serverNow) {
 			records = append(records, record)
 		}
 	}
 	slices.SortFunc(records, func(a, b overduerecord.Record) int { return strings.Compare(a.PID, b.PID) })
-	return records, err
+	return records
 }
 
 // addOverdueWork adds the records of the processes that are alive.
