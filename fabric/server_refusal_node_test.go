@@ -175,6 +175,7 @@ func TestTopicsLeaveRoom(t *testing.T) {
 
 // A connection too many is an error that names the limit, unless another ends soon.
 func TestTooFewConnections(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		s.Tune(func(o *server.Options) { o.MaxConn = 1 })
 		s.Restart()

@@ -1,6 +1,7 @@
 package testenv
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -43,9 +44,8 @@ func pinBuildSettings() error {
 	// A build only reads these files: for the login of a module proxy, and for git's permission to
 	// use a checkout that another user owns.
 	if home, err := os.UserHomeDir(); err == nil {
-		for name, file := range map[string]string{"NETRC": ".netrc", "GIT_CONFIG_GLOBAL": ".gitconfig"} {
-			pinned[name] = filepath.Join(home, file)
-		}
+		pinned["NETRC"] = filepath.Join(home, ".netrc")
+		pinned["GIT_CONFIG_GLOBAL"] = gitConfigPath(home)
 	}
 
 	for name, value := range pinned {
@@ -57,6 +57,15 @@ func pinBuildSettings() error {
 		}
 	}
 	return nil
+}
+
+// gitConfigPath returns the file that "git config --global" uses.
+func gitConfigPath(home string) string {
+	path := filepath.Join(home, ".gitconfig")
+	if _, err := os.Stat(path); err == nil {
+		return path
+	}
+	return filepath.Join(cmp.Or(os.Getenv("XDG_CONFIG_HOME"), filepath.Join(home, ".config")), "git", "config")
 }
 
 // disableGoTelemetry does what "go telemetry off" does, in the temporary home. Otherwise the go
