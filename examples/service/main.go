@@ -7,6 +7,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,13 +32,13 @@ func main() {
 }
 
 // serve handles requests until ctx is canceled, and then finishes those that have already arrived.
-func serve(ctx context.Context, cfg fabric.Config, handle func(context.Context, *fabric.Message) ([]byte, error)) error {
+func serve(ctx context.Context, cfg fabric.Config, handle func(context.Context, *fabric.Message) ([]byte, error)) (err error) {
 	node, err := fabric.Join(ctx, cfg)
 	if err != nil {
 		return err
 	}
 	log.Printf("%s serves greet", node.PID())
-	defer drain(ctx, node)
+	defer func() { err = cmp.Or(drain(ctx, node), err) }()
 
 	// A signal does not cancel the handlers, but an error of Serve or Handle ends the program.
 	ctx, fail := context.WithCancelCause(ctx)
@@ -48,13 +49,20 @@ func serve(ctx context.Context, cfg fabric.Config, handle func(context.Context, 
 	return context.Cause(ctx)
 }
 
-// drain finishes the messages that the node has accepted, ends its handlers, and leaves.
-func drain(ctx context.Context, node *fabric.Node) {
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+// drain finishes the messages that the node has accepted, ends its handlers, and leaves. It fails
+// only if some of them were not handled.
+func drain(ctx context.Context, node *fabric.Node) error {
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
 	defer cancel()
-	if err := node.Drain(limited); err != nil {
+	err := node.Drain(limited)
+	var lost *fabric.DrainError
+	if errors.As(err, &lost) && lost.Unhandled > 0 {
+		return err
+	}
+	if err != nil {
 		log.Print(err)
 	}
+	return nil
 }
 
 // greet handles one request.

@@ -83,8 +83,31 @@ func TestStopWhileNATSIsDown(t *testing.T) {
 		if got := stop(); got != 30 {
 			t.Errorf("handled %d messages, want 30", got)
 		}
-		if took := time.Since(began); took > 15*time.Second {
-			t.Errorf("stopped after %v, want at most 15s", took)
+		if took := time.Since(began); took > 25*time.Second {
+			t.Errorf("stopped after %v, want at most 25s", took)
+		}
+	})
+}
+
+func TestStopFailsIfMessagesAreLeft(t *testing.T) {
+	fabrictest.FakeTime(t, func(t *testing.T) {
+		f := fabrictest.New(t)
+		caller := f.Join("caller")
+		cfg := f.Config("service")
+		hang := func(ctx context.Context, _ *fabric.Message) ([]byte, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		ended := make(chan error, 1)
+		go func() { ended <- serve(ctx, cfg, hang) }()
+		time.Sleep(5 * time.Second)
+		sendReliable(t, caller, 30)
+
+		cancel()
+		err := <-ended
+		if _, ok := errors.AsType[*fabric.DrainError](err); !ok || errors.Is(err, context.Canceled) {
+			t.Errorf("serve = %v, want a DrainError instead of the cause of its context", err)
 		}
 	})
 }

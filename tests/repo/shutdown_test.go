@@ -63,7 +63,7 @@ func shutdownAdvice(code string) string {
 
 	// A goroutine that a signal does not cancel handles messages, and Drain waits for those.
 	abandoned := func(part string) bool {
-		drained := count(drain) > 0 || count("defer drain(") > 0
+		drained := count(drain) > 0 || count("drain(ctx, node)") > 0
 		return !drained || !strings.Contains(part, "(context.WithoutCancel(ctx), ")
 	}
 
