@@ -261,6 +261,7 @@ func TestClusterProbation(t *testing.T) {
 
 // Nobody is held back if Probation is off. With Rejoin a crash changes nothing for anybody, so it is no reason either.
 func TestClusterWithoutProbation(t *testing.T) {
+	natstest.Medium(t)
 	for _, cfg := range []Config{{Probation: -1}, {Rejoin: time.Minute}} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			a, b := joinGroup(t, s, "a", Config{Probation: cfg.Probation}), joinGroup(t, s, "b", cfg)

@@ -96,6 +96,7 @@ func (l *leaver) askedToFinish(t *testing.T, s *natstest.Server, f func(ctx cont
 
 // The first requests are sent at once, and the last long after the member has left the group.
 func TestFinishingWorkSendsRequests(t *testing.T) {
+	natstest.Medium(t)
 	for name, leave := range map[string]func(*fabric.Node, context.Context) error{
 		"Leave": (*fabric.Node).Leave,
 		"Drain": (*fabric.Node).Drain,

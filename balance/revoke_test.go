@@ -164,6 +164,7 @@ func TestClusterStrictOnChangeAlone(t *testing.T) {
 
 // A message finds no receiver during a short disconnect, which looks like a crash.
 func TestWrongEvidenceInterruptsNoStrictCall(t *testing.T) {
+	natstest.Medium(t)
 	for name, cfg := range map[string]Config{
 		"partitions":   {Mode: StrictIndex, Partitions: 4},
 		"indices":      {Mode: StrictIndex, Workers: 2},

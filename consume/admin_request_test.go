@@ -88,6 +88,7 @@ func moveRetry(t *testing.T, b *fixture, when string) {
 
 // A message that comes back and ends its process is given up again.
 func TestCrashingRedeliveryIsSkippedAgain(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.skipFirst("ada")
 		b.retry(&testMember{node: b.node("asks")}, 1)

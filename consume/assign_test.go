@@ -21,6 +21,7 @@ func (b *fixture) memberWithEarlyPartitions() *testMember {
 }
 
 func TestPartitionsAssignedBeforeHandle(t *testing.T) {
+	natstest.Medium(t)
 	for name, revoked := range map[string]bool{"kept": false, "revoked": true} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			b := newFixture(t, s)

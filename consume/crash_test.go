@@ -99,6 +99,7 @@ func TestErrCrashedSkipsOnlyTheMessageThatRanAlone(t *testing.T) {
 // Two slow messages, twenty quick ones and one that kills were in a crash. The quick ones do not wait until the slow ones
 // have run alone, and only the one that kills is skipped.
 func TestFastSuspectsDoNotWaitForSlowOnes(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(23, 23)
 		var crashes atomic.Int32

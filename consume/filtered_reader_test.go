@@ -233,6 +233,7 @@ func TestFilteredReaderAfterTruncation(t *testing.T) {
 // Members must agree on the filter, also when only the cursors in the output stream are left. A member ends if the stream
 // gets another number of partitions.
 func TestFilterMismatch(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.partition(consumerecord.DefaultPartitions)
 		cfg, bill := b.billing("atomic")

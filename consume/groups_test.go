@@ -20,6 +20,7 @@ import (
 // A group is listed with and without members. It can be deleted only without them. It then leaves no trace, and its name
 // starts afresh, with higher tokens.
 func TestDeleteGroup(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("atomic")
 		cfg.Attempts = 1

@@ -46,6 +46,7 @@ func TestJoinWaitsForElection(t *testing.T) {
 
 // Join refuses a member whose stream or key differs from the group's.
 func TestJoinRefusesOtherInput(t *testing.T) {
+	natstest.Medium(t)
 	for _, state := range []string{"no progress yet", "start record of 0.3.0", "no start record"} {
 		t.Run(state, func(t *testing.T) {
 			withFixture(t, func(t *testing.T, b *fixture) {

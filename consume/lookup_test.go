@@ -56,6 +56,7 @@ func (b *fixture) answerInfo(info jetstream.StreamInfo, leader string) (stop fun
 // A server says "no message found" if it cannot read a message, or if it is a deposed leader that lacks the message.
 // Neither makes the member pass over the message.
 func TestNotFoundIsNotDeleted(t *testing.T) {
+	natstest.Medium(t)
 	for _, deposed := range []bool{false, true} {
 		withFixture(t, func(t *testing.T, b *fixture) {
 			var failing atomic.Bool
@@ -135,6 +136,7 @@ func TestDeletedMessagesArePassedOver(t *testing.T) {
 // A leaf node closes its connection to the hub if a reply exceeds max_payload, and base64 makes a message a third larger.
 // No reply is that large when a message is read again, skipped or retried, or is the newest one at a restart.
 func TestRepliesFitMaxPayload(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		spy := b.s.Connect()
 		natstest.Subscribe(t, spy, ">", func(m *nats.Msg) {
@@ -187,6 +189,7 @@ func TestStartTimeAtDeletedMessage(t *testing.T) {
 
 // Sequences that a stream never had are not lost, and neither are messages that were deleted before the group began.
 func TestLostCountsOnlyRealMessages(t *testing.T) {
+	natstest.Medium(t)
 	for name, prepare := range map[string]func(b *fixture){
 		"first_seq": func(b *fixture) {
 			a := b.join("early", Config{}, nil) // so that the group is older than the stream

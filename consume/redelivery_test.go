@@ -29,6 +29,7 @@ func (w *testMember) partitionOfKey(key string) *partition {
 // A retry request arrives when the former owner has stopped working on the partition and the next owner does not have it
 // yet. The next owner makes exactly one attempt.
 func TestRetryArrivesDuringMove(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		keys := strings.Fields("a b c d e f g h")
 		b.skipFirst(keys...)
@@ -89,6 +90,7 @@ func (b *fixture) hangOnFirst(seq int, calls *atomic.Int32) Handler {
 
 // A message that was skipped because it hangs will hang again when it is redelivered. Another skip frees its key.
 func TestSkipHangingRedelivery(t *testing.T) {
+	natstest.Medium(t)
 	for _, form := range []string{"without output", "atomic"} {
 		natstest.RunBubble(t, form, func(t *testing.T, s *natstest.Server) {
 			b, g := newFixture(t, s), Config{Group: "g"}
@@ -139,6 +141,7 @@ func TestHangingRedeliveryDuringMove(t *testing.T) {
 
 // The write that submits the requests is stored, but its reply is late. Each message still gets one attempt.
 func TestRetrySkippedWithLostReply(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		keys := keysOfOnePartition(maxRequests / 2)
 		b.skipFirst(keys...)
@@ -173,6 +176,7 @@ func TestRetrySkippedWithLostReply(t *testing.T) {
 
 // A redelivery that hangs blocks its key, so operators see it like any other stuck message.
 func TestHangingRedeliveryIsStuck(t *testing.T) {
+	natstest.Medium(t)
 	for _, form := range []string{"without output", "atomic"} {
 		natstest.RunBubble(t, form, func(t *testing.T, s *natstest.Server) {
 			b, g := newFixture(t, s), Config{Group: "g"}

@@ -101,6 +101,7 @@ func TestResetMovesGroup(t *testing.T) {
 
 // A reset forgets stuck keys, outstanding requests and the skips after its position. It keeps the skips before it.
 func TestResetClearsStuckKeys(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		var down atomic.Bool
 		cfg, ctx, group := Config{Backoff: time.Hour}, natstest.Within(t, 5*time.Minute), Config{Group: "g"}
@@ -127,6 +128,7 @@ func TestResetClearsStuckKeys(t *testing.T) {
 
 // The last member is cut off with progress that it has not stored. When it comes back, it cannot undo the reset.
 func TestResetFencesCrashedMember(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		cfg, bill := b.billing("atomic")
 		a, operator := b.join("a", cfg, bill), b.node("operator")
@@ -234,6 +236,7 @@ func TestResetRefusesBadInput(t *testing.T) {
 
 // Only a member that joins an existing group with a Start logs that it is ignored, and does so once.
 func TestIgnoredStartIsLogged(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		b.publish(5, 5)
 		for i, tt := range []struct {

@@ -16,6 +16,7 @@ import (
 // A partition moves while a handler runs. Then the former owner's lease expires, and resumes with the same incarnation. The
 // next owner must still learn that the handler has returned, also if the former owner has left the group meanwhile.
 func TestStragglerAfterLeaseResumes(t *testing.T) {
+	natstest.Medium(t)
 	for _, leaves := range []bool{false, true} {
 		withFixture(t, func(t *testing.T, b *fixture) {
 			h, release := blockAt(func(context.Context, *Message) error { return ErrLost }, func(*Message) bool { return true })
@@ -47,6 +48,7 @@ func TestStragglerAfterLeaseResumes(t *testing.T) {
 // A member loses its lease, and gets its partitions back while OnRevoke still waits for a handler. It must not store the
 // progress from before the loss under its new token.
 func TestOldCursorNotStoredUnderNewToken(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		var blocked atomic.Bool
 		h, release := blockAt(b.record, func(m *Message) bool { return m.Key == "slow" && !blocked.Swap(true) })

@@ -23,6 +23,7 @@ func (b *fixture) stream(name, subject string) jetstream.Stream {
 // Messages 1 and 2 fail, and 3 hangs. Status shows them. One is deleted, and the others are skipped and become dead letters.
 // Their keys go on. A skipped message comes back on request.
 func TestUnblockStuckKeys(t *testing.T) {
+	natstest.Medium(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
 		dead := b.stream("DEAD", "dead.>")
 		var fixed, back atomic.Bool

@@ -12,6 +12,7 @@ import (
 
 // The first run of a job hangs past two of its times. After the cancellation, no host runs the job for those times.
 func TestCanceledRunWaitsForTheNextTime(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		midnight, ctx := time.Now(), within(t, 270*time.Second)
 		var began []time.Duration // one job runs at a time

@@ -137,6 +137,7 @@ func TestPauseOfACrontabJob(t *testing.T) {
 // Each case begins while the job's first run is in progress, and the job has just been paused. The calls at 70 s and 90 s
 // are in the next period, and the pause ends between them.
 func TestPauseOfACrontabJobSurvives(t *testing.T) {
+	natstest.Medium(t)
 	for name, tt := range map[string]struct {
 		fault   func(h *jobHosts)
 		starts  string

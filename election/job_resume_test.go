@@ -45,6 +45,7 @@ func TestTimeThatPassesDuringAnInterruptedRun(t *testing.T) {
 
 // A manual run that is stopped is resumed only if it was itself resuming a regular run.
 func TestStoppedManualRun(t *testing.T) {
+	natstest.Medium(t)
 	for name, tt := range map[string]struct {
 		regular func(context.Context, *election.Term) error
 		want    int

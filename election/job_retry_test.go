@@ -133,6 +133,7 @@ func TestRetriesOfACrontabJobSurvive(t *testing.T) {
 
 // A single host runs a crontab job that always fails.
 func TestOnceReturnsTheErrorOfTheLastAttempt(t *testing.T) {
+	natstest.Medium(t)
 	for name, tt := range map[string]struct {
 		attempts int
 		script   func(h *jobHosts)

@@ -40,6 +40,7 @@ func TestRunNowReportsThatItsNodeHasLeft(t *testing.T) {
 
 // The term ends during each of the round trips that precede the run.
 func TestRunNowWaitsForTheNextTermIfItHasNotBegun(t *testing.T) {
+	natstest.Medium(t)
 	const roundTrip = 20 * time.Millisecond
 	for trips := range 6 {
 		natstest.RunBubble(t, fmt.Sprint(trips, " round trips"), func(t *testing.T, s *natstest.Server) {

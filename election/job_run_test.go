@@ -84,6 +84,7 @@ func TestOnceAttempts(t *testing.T) {
 // The server goes away just when the job has ended, and the lease runs out. The job is not done again, and the process
 // that did it returns its error.
 func TestJobEndsDuringAnOutage(t *testing.T) {
+	natstest.Medium(t)
 	for _, tt := range []struct {
 		each   bool
 		away   time.Duration

@@ -88,6 +88,7 @@ func TestEach(t *testing.T) {
 // Several times of the schedule pass while there is no process. The job is done once for all of them when a
 // process comes.
 func TestEachCatchesUp(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		follow := func(pid string, d time.Duration) (done []time.Time) {
 			ctx := within(t, d)

@@ -72,6 +72,7 @@ func TestNextTermRepeatsTheReport(t *testing.T) {
 
 // A host that lacks the job's program leaves the job to the next one.
 func TestHostThatCannotStartTheJobLeavesItToAnother(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		missing := errors.Join(election.ErrNotBegun, errors.New("there is no backup.sh"))
 		a, b := jobOf(t, s, "a", election.Config{}), jobOf(t, s, "b", election.Config{})
@@ -124,6 +125,7 @@ func TestCallsDoNotPileUp(t *testing.T) {
 
 // Two teams use one name for two commands. The second is told each time, and the first does its job.
 func TestNameTaken(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		files, tables := jobOf(t, s, "web", election.Config{Command: "files.sh"}), jobOf(t, s, "db", election.Config{Command: "tables.sh"})
 		for night := range 3 {
@@ -164,6 +166,7 @@ func TestUpdateWithinAPeriod(t *testing.T) {
 // NATS is unavailable when a job is due, for longer than Config.MaxLate. The process was running at that
 // time, so it runs the job afterwards.
 func TestDueDuringAnOutage(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) { // which begins at midnight
 		time.AfterFunc(4*time.Minute, s.Stop)
 		time.AfterFunc(8*time.Minute, s.Start)

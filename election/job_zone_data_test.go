@@ -90,6 +90,7 @@ func (s *reloadedSchedule) Next(t time.Time) time.Time {
 // The stored next time is an hour away when the schedule becomes more frequent. The host notices
 // that at its next check, which is ten minutes after the last run.
 func TestScheduleThatChangesUnderOneNameKeepsRunning(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		h := newJobHosts(t, s, election.Config{}, workFor(0, nil))
 		defer h.stopAll()

@@ -185,6 +185,7 @@ func TestJobsIgnoreRestart(t *testing.T) {
 }
 
 func TestRestartExplainsOnceThatReturningResigns(t *testing.T) {
+	natstest.Medium(t)
 	returnNil := func(context.Context, *election.Term) error { return nil }
 	for name, row := range map[string]struct {
 		lead    func(context.Context, *election.Term) error

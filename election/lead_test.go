@@ -411,6 +411,7 @@ func TestOutageLongerThanTheLease(t *testing.T) {
 }
 
 func TestVanishedBucket(t *testing.T) {
+	natstest.Medium(t)
 	withOneAndManyElections(t, func(t *testing.T, s *natstest.Server, load electionLoad) {
 		a, link := joinLink(t, s, "a")
 		ea, eb := electionWithGrace(t, a, 0), electionWithGrace(t, join(t, s, "b"), 0)

@@ -75,6 +75,7 @@ func TestStates(t *testing.T) {
 // The bucket takes no writes for three leases. A term with HoldOnSuspend is suspended. When writes pass
 // again, the same term goes on, although a candidate is waiting.
 func TestHoldOnSuspendResumes(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		ea, eb := electionWithHoldOnSuspend(t, join(t, s, "a")), electionWithGrace(t, join(t, s, "b"), 0)
 		ta := campaign(t, ea)
@@ -261,6 +262,7 @@ func TestConfirm(t *testing.T) {
 // An observer is told that the leader is silent before anybody else may lead, and is told when the leader is
 // back. An observer that was cut off itself still learns in the end who leads.
 func TestLeadersReportsSuspicion(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
 		b, c := join(t, s, "b"), join(t, s, "c", passive)

@@ -179,6 +179,7 @@ func TestServeFull(t *testing.T) {
 // TestServeStopsUnderLoad: whoever asks while services come and go gets an answer or
 // is told; nobody waits in vain.
 func TestServeStopsUnderLoad(t *testing.T) {
+	natstest.Medium(t)
 	a, b := pair(t, startServer(t))
 	ctx, cancel := context.WithCancel(deadline(t))
 	var answered, refused, nobodys atomic.Int64

@@ -216,6 +216,7 @@ func TestFrozenServerExpelsNobody(t *testing.T) {
 // TestOfflineTTL: a message says for how long it may wait for the connection; the others
 // wait as the node's Config says.
 func TestOfflineTTL(t *testing.T) {
+	natstest.Medium(t)
 	for _, all := range []time.Duration{0, 30 * time.Second} {
 		natstest.RunBubble(t, fmt.Sprint(all), func(t *testing.T, s *natstest.Server) {
 			began := time.Now()

@@ -32,6 +32,7 @@ var queueKinds = map[string]struct {
 }
 
 func TestHandlersWaitForTheConnection(t *testing.T) {
+	natstest.Medium(t)
 	for name, kind := range queueKinds {
 		for outage, cut := range map[string]func(*natstest.Link){"closed": (*natstest.Link).Sever, "silent": (*natstest.Link).Cut} {
 			natstest.RunBubble(t, name+"/"+outage, func(t *testing.T, s *natstest.Server) {

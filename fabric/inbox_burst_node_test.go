@@ -63,6 +63,7 @@ func TestBurstWaitsBriefly(t *testing.T) {
 // TestWebsocketBurst: a server puts all that waits for a client into one frame of a websocket, and
 // compressed it may be anything. Nothing of it is dropped.
 func TestWebsocketBurst(t *testing.T) {
+	natstest.Medium(t)
 	const count = 50_000
 	for _, compression := range []bool{false, true} {
 		s := fabric.StartServer(t, &server.Options{

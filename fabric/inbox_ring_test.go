@@ -146,6 +146,7 @@ func TestReceiveSharesAllocations(t *testing.T) {
 // where many share a publish, and by itself. The server is in this process, so what it
 // allocates counts, too.
 func TestMessageAllocations(t *testing.T) {
+	natstest.Medium(t)
 	if natstest.Race {
 		t.Skip("the race detector allocates, too: run without -race")
 	}

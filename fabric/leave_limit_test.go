@@ -16,6 +16,7 @@ import (
 
 // Leave and Drain warn exactly if their own limit cuts a unit of work short.
 func TestLeaveWarnsIfItsLimitStopsWork(t *testing.T) {
+	natstest.Medium(t)
 	for name, tc := range map[string]struct {
 		leave        func(*fabric.Node, context.Context) error
 		canceled     bool

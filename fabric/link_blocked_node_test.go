@@ -268,6 +268,7 @@ func TestSendToAMemberWithoutInbox(t *testing.T) {
 
 // TestLargeBroadcastWithAFrozenMember: the others get a broadcast in parts meanwhile.
 func TestLargeBroadcastWithAFrozenMember(t *testing.T) {
+	natstest.Medium(t)
 	for _, mode := range []fabric.Mode{fabric.Fast, fabric.Acked} {
 		natstest.RunBubble(t, mode.String(), func(t *testing.T, s *natstest.Server) {
 			a := join(t, s, "a")

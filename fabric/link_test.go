@@ -177,6 +177,7 @@ func TestReliableSlowMember(t *testing.T) {
 
 // TestLarge: data of any size, in every way of sending, arrives as it was.
 func TestLarge(t *testing.T) {
+	natstest.Medium(t)
 	_, all := startMembers(t, nil, "a", "b")
 	a, b := all["a"], all["b"]
 	ctx := deadline(t)

@@ -309,6 +309,7 @@ func TestMailFrameAfterLeave(t *testing.T) {
 
 // InFlight counts the messages of a frame, and with 1 they keep their order when they fail.
 func TestMailFrameInFlight(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, writer)
 		for _, limit := range []int{1, 3} {

@@ -148,6 +148,7 @@ func TestOnlyALastAttemptAfterTwoCrashesRunsAlone(t *testing.T) {
 
 // One digit of the stored record holds at most 61 attempts.
 func TestManyAttemptsCountAcrossALeave(t *testing.T) {
+	natstest.Medium(t)
 	const attempts, failures = 65, 63
 	for form, store := range mailForms {
 		natstest.RunBubble(t, form, func(t *testing.T, s *natstest.Server) {

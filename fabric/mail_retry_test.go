@@ -218,6 +218,7 @@ func TestMailAfterElection(t *testing.T) {
 // A broken connection loses deliveries, or the reports that messages are done. The loss delays the others for
 // seconds at most, even if these messages are all that may be in flight and the lease is long.
 func TestMailAfterLoss(t *testing.T) {
+	natstest.Medium(t)
 	const lease = time.Minute
 	for _, lost := range []string{"deliveries", "news"} {
 		natstest.RunBubble(t, lost, func(t *testing.T, s *natstest.Server) {

@@ -226,6 +226,7 @@ func TestMailOnSlowNetwork(t *testing.T) {
 // A mailbox behind such a link gets each message once, and its process keeps its lease. That holds for the messages that
 // it takes over from the process before, too.
 func TestMailboxOnSlowNetwork(t *testing.T) {
+	natstest.Medium(t)
 	const count, size, rate = 10, 900_000, 500_000
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, first := join(t, s, "a"), join(t, s, "b", mailbox)

@@ -186,6 +186,7 @@ func TestThousandsOfMembers(t *testing.T) {
 // next coordinator nothing. The records of processes that left gracefully expire soon. The others are kept
 // longer, because they tell a process that was disconnected that a member has crashed.
 func TestOldNamesAreNotRead(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		names := natstest.Fewer(3000)
 		leave(t, join(t, s, "job-0"))

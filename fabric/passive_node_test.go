@@ -87,6 +87,7 @@ func TestPassiveWatchesADeadFabric(t *testing.T) {
 // TestPassiveSeesMembersComeBack: members that were cut off for long are seen to have failed
 // once, and to be there again when they are heard.
 func TestPassiveSeesMembersComeBack(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la := joinLink(t, s, "a")
 		b, lb := joinLink(t, s, "b")

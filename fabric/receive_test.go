@@ -207,6 +207,7 @@ func TestBurst(t *testing.T) {
 
 // The messages that nats.go dropped still count when a drain has ended the subscriptions.
 func TestDropCountSurvivesDrain(t *testing.T) {
+	natstest.Medium(t)
 	s := startServer(t)
 	b, plain := startNode(t, connect(t, s), "b", nil, nil), connect(t, s)
 	ctx := deadline(t)

@@ -278,6 +278,7 @@ func TestAnswerTooLarge(t *testing.T) {
 
 // TestLargeReplyToANodeWithoutInbox: a node that takes no messages gets answers of any size.
 func TestLargeReplyToANodeWithoutInbox(t *testing.T) {
+	natstest.Medium(t)
 	s := startServer(t)
 	v := viewWith("b", "off")
 	b := startNode(t, connect(t, s), "b", v, nil)

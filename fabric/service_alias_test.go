@@ -116,6 +116,7 @@ func (p *linkPerConn) InProcessConn() (net.Conn, error) {
 }
 
 func TestAnycastAvoidsAbandonedConnections(t *testing.T) {
+	natstest.Medium(t)
 	for name, connect := range map[string]func(*testing.T, *fabric.Config, nats.Option){
 		"our pings":       func(_ *testing.T, c *fabric.Config, via nats.Option) { c.NATS = []nats.Option{via} },
 		"nats.go's pings": func(_ *testing.T, c *fabric.Config, via nats.Option) { c.NATS = append(c.NATS, via) },

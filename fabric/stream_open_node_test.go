@@ -36,6 +36,7 @@ func TestStreamBeforeFirstWrite(t *testing.T) {
 // TestReaderLearnsOfWritersEnd: the reader gets the bytes that have arrived and then ErrStreamAborted, without
 // waiting for the stream to time out.
 func TestReaderLearnsOfWritersEnd(t *testing.T) {
+	natstest.Medium(t)
 	leave := func(t *testing.T, a *fabric.Node, _ *natstest.Link) { natstest.Check(t, a.Leave(t.Context())) }
 	crash := func(_ *testing.T, _ *fabric.Node, la *natstest.Link) { la.Sever() }
 	member := func(*fabric.Config) {}

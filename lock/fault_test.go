@@ -162,6 +162,7 @@ func TestUnansweredWriteIsFenced(t *testing.T) {
 
 // A write that creates a key can be stored again once the key has expired. Nobody holds the lock that it describes.
 func TestVeryLateCreateIsUndone(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b, nc := join(t, s, "a", mutex), join(t, s, "b", mutex), s.Connect()
 		writes := natstest.Must(nc.SubscribeSync(subjectOf("x")))(t)

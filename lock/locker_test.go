@@ -47,6 +47,7 @@ func TestFirstComeFirstServed(t *testing.T) {
 
 // Every node holds the lock for 100 ms and pauses as long. With an election, the youngest nodes got almost no turns.
 func TestNobodyStarves(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		ctx, turns := natstest.Within(t, 10*time.Second), make([]int, 5)
 		var wg sync.WaitGroup
@@ -260,6 +261,7 @@ func TestLongLocalQueueKeepsTheRecordSmall(t *testing.T) {
 }
 
 func TestUnusedNamesLeaveNothing(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b, nc := join(t, s, "a", mutex), join(t, s, "b", mutex), s.Connect()
 		wantNothing := func(when string) {

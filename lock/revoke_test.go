@@ -88,6 +88,7 @@ func TestRevokeAsksAllHoldersOfASemaphore(t *testing.T) {
 }
 
 func TestRevokeNeverTakesTheLockAway(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b, ops := join(t, s, "a", mutex), join(t, s, "b", mutex), operator(t, s)
 		held, waiter := a.acquire(t, "x"), b.enqueue(t, "x")

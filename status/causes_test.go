@@ -153,6 +153,7 @@ func TestOutages(t *testing.T) {
 
 // No record tells that NATS does not accept writes. A watch says so within a lease and 2 s.
 func TestWatchOfAFullDisk(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c := newTestFabric(t, s, "a")
 		for wait := range 5 { // the watch has a rhythm of its own
@@ -175,6 +176,7 @@ func TestWatchOfAFullDisk(t *testing.T) {
 
 // The only member is killed, and nobody is there to note that for a long time. The history knows when its lease ran out.
 func TestHistoryDatesAnUnobservedCrash(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c := newTestFabric(t, s, "a")
 		lead(t, c.members["a"], "billing")
@@ -254,6 +256,7 @@ func matches(pattern, s string) bool { return regexp.MustCompile(pattern).MatchS
 
 // A job is one line of the history. While it ran, its process led, although it was no member.
 func TestJobInThePast(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		guest := join(t, s.Link(), "host-a", func(c *fabric.Config) { c.Guest = true })
 		c := newTestFabric(t, s, "a")

@@ -13,6 +13,7 @@ import (
 // The leader of a service and of a plain election ends without resigning. Later processes with its
 // PID do not campaign, so nothing that they do may change the problems of these elections.
 func TestTermIsJudgedByItsOwnProcess(t *testing.T) {
+	natstest.Medium(t)
 	for name, tt := range map[string]struct {
 		end  func(*testFabric)
 		want []string

@@ -30,6 +30,7 @@ func runPoller(ctx context.Context, t *testing.T, node *fabric.Node, fail bool) 
 }
 
 func TestFailingRunIsRetried(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c, began := newTestFabric(t, s, "a", "b"), time.Now()
 		for range lease.FailureThreshold {

@@ -41,6 +41,7 @@ func TestServiceWithoutALeader(t *testing.T) {
 
 // Only a term of a minute resets the count of a service's failures, however the terms end.
 func TestFailuresOfAService(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c, began := newTestFabric(t, s, "a"), time.Now()
 		campaign := func(n *fabric.Node, after string, want int) *election.Term {

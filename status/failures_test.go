@@ -57,6 +57,7 @@ func leadAndFail(t *testing.T, s *natstest.Server, pid fabric.PID, after time.Du
 }
 
 func TestFailingLeaders(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c, began := newTestFabric(t, s, "a"), time.Now()
 		leadAndFail(t, s, "b1", time.Second)
@@ -184,6 +185,7 @@ func TestLongFailureText(t *testing.T) {
 }
 
 func TestFailingProgram(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c, began := newTestFabric(t, s, "a"), time.Now()
 		crash := func(after time.Duration) {

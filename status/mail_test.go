@@ -10,6 +10,7 @@ import (
 )
 
 func TestBlockedMailboxIsReported(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		node := join(t, s.Link(), "stock", func(c *fabric.Config) { c.Mailbox = fabric.Mailbox{On: true, InFlight: 1} })
 		send := func() {

@@ -14,6 +14,7 @@ import (
 )
 
 func TestFullDeadLetterStreamIsNamed(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nc := s.Connect()
 		js := natstest.JetStream(t, nc)

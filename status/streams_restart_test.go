@@ -22,6 +22,7 @@ func (o *orderStream) restart(pid fabric.PID) {
 // The warning about lost messages is in the report of the member that noticed them. The next
 // process with its PID stores its report under the same key.
 func TestLossOutlastsRestartOfItsReporter(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		o := newOrderStream(t, s, jetstream.StreamConfig{MaxMsgs: 5})
 		o.consume("a", consume.Config{}, succeed)()
@@ -40,6 +41,7 @@ func TestLossOutlastsRestartOfItsReporter(t *testing.T) {
 
 // A member that has the PID of an interrupted reset is not that reset.
 func TestInterruptedResetIsNotHiddenByItsPID(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		o := newOrderStream(t, s, jetstream.StreamConfig{})
 		o.consume("a", consume.Config{}, succeed)()

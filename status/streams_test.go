@@ -115,6 +115,7 @@ func TestConsumerThatCannotStoreOutputs(t *testing.T) {
 }
 
 func TestBacklogOfAGroupWithoutMembers(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		o := newOrderStream(t, s, jetstream.StreamConfig{})
 		o.publish(3)
@@ -170,6 +171,7 @@ func TestMessagesDeletedUnread(t *testing.T) {
 
 // A skip that the operator requested is not a problem. One that the group decided on is, until it is retried.
 func TestOnlyAutomaticSkipsAreProblems(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		o, group := newOrderStream(t, s, jetstream.StreamConfig{}), consume.Config{Stream: "ORDERS", Group: "bills"}
 		o.publish(1)
@@ -227,6 +229,7 @@ func (o *orderStream) dismiss() {
 
 // Nobody ever handles such messages, so the warning outlasts the member that found them, until an operator dismisses it.
 func TestMessagesWithAnInvalidPartition(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		o := newOrderStream(t, s, jetstream.StreamConfig{})
 		o.publishTo("orders.ada.1", "orders.bob", "orders.eve.4", "orders.ada.1")
@@ -322,6 +325,7 @@ func TestMessagesWithWrongPartitionNumber(t *testing.T) {
 
 // An interrupted reset is a problem until it is repeated or dismissed. A complete one also ends the stuck keys of the last report.
 func TestResetIsShown(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		o := newOrderStream(t, s, jetstream.StreamConfig{})
 		o.publish(3)

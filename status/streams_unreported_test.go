@@ -56,6 +56,7 @@ func TestPartitionsThatNobodyReportsOn(t *testing.T) {
 
 // A late write brings back the membership of a consumer that has left, while its node stays.
 func TestPartitionsOfAConsumerThatHasLeft(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		o := newOrderStream(t, s, jetstream.StreamConfig{})
 		o.consume("b", consume.Config{}, succeed)

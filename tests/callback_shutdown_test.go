@@ -60,6 +60,7 @@ func newNodePair(t *testing.T, s *natstest.Server) *callbackCell {
 }
 
 func TestDrainEndsWhileLeaderKeepsSending(t *testing.T) {
+	natstest.Medium(t)
 	for name, send := range map[string]func(context.Context, *fabric.Node){
 		"requests":           func(ctx context.Context, n *fabric.Node) { n.Request(ctx, "b", nil) },
 		"messages to itself": func(ctx context.Context, n *fabric.Node) { n.Send(ctx, "a", nil) },

@@ -127,6 +127,7 @@ func TestEarlyRenewalsKnowTheDefaultLease(t *testing.T) {
 }
 
 func TestEarlyRenewalsEndWithTheWork(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		js := natstest.JetStream(t, s.Connect())
 		makeStreams(t, js, 1)

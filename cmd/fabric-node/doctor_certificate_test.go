@@ -80,6 +80,7 @@ func TestDoctorWarnsOfExpiringCertificate(t *testing.T) {
 }
 
 func TestDoctorWarnsOfExpiringClientCertificate(t *testing.T) {
+	natstest.Medium(t)
 	const day = 24 * time.Hour
 	url := serverWithCertificate(t, "127.0.0.1", 400*day, 400*day)
 	public, key, err := ed25519.GenerateKey(rand.Reader)

@@ -34,6 +34,7 @@ func commandLines(t *testing.T, text string) (found []string) {
 // TestNoSecretOnCommandLines gives secrets to commands in every way but on the command line. No process may
 // then have one on its command line, neither the command nor what it starts.
 func TestNoSecretOnCommandLines(t *testing.T) {
+	natstest.Medium(t)
 	t.Parallel()
 	if _, err := os.Stat("/proc/self/cmdline"); err != nil {
 		t.Skip("reads the command lines of processes in /proc: run on Linux")

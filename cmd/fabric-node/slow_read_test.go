@@ -141,6 +141,7 @@ func TestCommandsOutlastSlowReads(t *testing.T) {
 
 // --timeout ends the retries, and a long one does not delay the report that JetStream is silent.
 func TestCommandsGiveUpOnSilence(t *testing.T) {
+	natstest.Medium(t)
 	inCommandBubble(t, func(t *testing.T, s *natstest.Server) {
 		natstest.Must(s.Connect().Subscribe("$JS.OFF.>", func(*nats.Msg) {}))(t)
 		time.Sleep(time.Second)
@@ -201,6 +202,7 @@ func TestDoctorTellsASilentBucketFromAStall(t *testing.T) {
 
 // history --follow retries a read that has failed, so a lost request must not use up --timeout.
 func TestHistoryGivesUpOnALostRequest(t *testing.T) {
+	natstest.Medium(t)
 	inCommandBubble(t, func(t *testing.T, s *natstest.Server) {
 		natstest.Must(s.Connect().Subscribe("$JS.OFF.>", func(*nats.Msg) {}))(t)
 		time.Sleep(time.Second)

@@ -57,6 +57,7 @@ func TestHistoryNeverReservesMoreThanItKeeps(t *testing.T) {
 
 // The test of the storage reserves nothing, so fabrics that are created together all pass it.
 func TestHistoriesCreatedTogetherLeaveSpace(t *testing.T) {
+	natstest.Medium(t)
 	const fabrics, store = 24, 1 << 30
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		s.Tune(func(o *server.Options) { o.JetStreamMaxStore = store })

@@ -90,6 +90,7 @@ func TestMoveStartsOverAfterAReconnect(t *testing.T) {
 // Behind a leaf node, a server can crash and lose unsynced copies while our connection stays up.
 // The move sees only a request without a reply, and then a stream whose last revision is too low.
 func TestMoveStartsOverIfItsTargetHasLostCopies(t *testing.T) {
+	natstest.Medium(t)
 	for _, tt := range []struct{ target, lastCopy string }{
 		{target: "fab_f_production_move", lastCopy: "._staged.c.e.job"},
 		{target: "KV_fab_f_production", lastCopy: "._refill.c.e.job"},

@@ -111,6 +111,7 @@ func TestSinglesFindAChangeBetweenTwoReadings(t *testing.T) {
 // TestSinglesShareReads: the watches of one key cost one read, and those of many keys that do not change cost
 // a question now and then.
 func TestSinglesShareReads(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, _ := opened(t, s)
 		b, _, _ := opened(t, s)

@@ -293,6 +293,7 @@ func TestCostOfRenewals(t *testing.T) {
 // The leader stores 100 writes a second, of which the members need half. The retries that pile up in
 // a stall must not keep it overloaded.
 func TestRetriesDoNotOverloadASlowCluster(t *testing.T) {
+	natstest.Medium(t)
 	scriptedReplicas(t, 3, func(t *testing.T, w *simWorld) {
 		const members, storeTime, refuseTime = 60, 10 * time.Millisecond, time.Millisecond
 		s := w.s

@@ -16,6 +16,7 @@ import (
 // The last member leaves, and the next one comes when the server has forgotten the first one's PID. Even so,
 // the first one has left, and did not fail.
 func TestMemberWhoseClaimExpiredCountsAsLeft(t *testing.T) {
+	natstest.Medium(t)
 	for _, pause := range []time.Duration{time.Minute, 2 * time.Hour} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 			h := newSignalBus()

@@ -59,6 +59,7 @@ func TestStandbysGoBackAfterAnOutage(t *testing.T) {
 // If a coordinator with a long lease crashes, one of its standbys replaces it. The other members do not
 // begin to watch the claim.
 func TestOthersLeaveACrashToTheStandbys(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		h := newSignalBus()
 		nodes, list := startNodes(t, s, h, 44, func(p *testNode) { p.lease = 20 * time.Second })

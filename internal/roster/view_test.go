@@ -23,6 +23,7 @@ import (
 // TestNext compares views that follow each other with the result of a map and a sort for the same steps.
 // Members come, change and go. Names that are all numbers are sorted as numbers, until one is no number.
 func TestNext(t *testing.T) {
+	natstest.Medium(t)
 	r := rand.New(rand.NewPCG(1, 2))
 	v, want := &View{Key: "v.x"}, map[string]Member{}
 	for epoch := uint64(1); epoch < 3000; epoch++ {

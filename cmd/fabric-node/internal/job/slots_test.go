@@ -19,6 +19,7 @@ import (
 // Only the head of a long queue campaigns for the slots, because each campaign reacts to every handover. The slots still
 // go to the highest priority first, and none stays free.
 func TestOnlyTheHeadOfTheQueueCampaigns(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const callers, slots, urgent = 14, 2, 13
 		const work = 2 * time.Second
