@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/natsfabric/natsfabric/internal/natstest/checkout"
 )
 
 // processControls are the functions with which a program starts or signals other processes, apart from those of os/exec.
@@ -26,7 +24,7 @@ func TestOnlyRunControlsCommands(t *testing.T) {
 		root + "/internal/cmdtest", // for tests
 	}
 	runs := 0
-	for _, f := range checkout.GoFiles(t) {
+	for _, f := range goFiles(t) {
 		if f.Test() || !strings.HasPrefix(f.Dir(), root) || slices.Contains(exempt, f.Dir()) {
 			continue
 		}
@@ -59,7 +57,7 @@ func TestOnlyRunControlsCommands(t *testing.T) {
 // no code of ours puts a secret on another program's command line. Tests may start what they like.
 func TestWhoStartsProcesses(t *testing.T) {
 	starters := map[string]bool{}
-	for _, f := range checkout.GoFiles(t) {
+	for _, f := range goFiles(t) {
 		for _, sel := range inspect[*ast.SelectorExpr](f.AST) {
 			x, _ := sel.X.(*ast.Ident)
 			switch name := sel.Sel.Name; {

@@ -221,7 +221,7 @@ func TestIndex(t *testing.T) {
 // Every test that a document names exists.
 func TestNamedTestsExist(t *testing.T) {
 	tests := map[string]bool{}
-	for _, f := range checkout.GoFiles(t) {
+	for _, f := range goFiles(t) {
 		for _, fn := range inspect[*ast.FuncDecl](f.AST) {
 			if f.Test() {
 				tests[fn.Name.Name] = true

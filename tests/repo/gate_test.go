@@ -31,7 +31,7 @@ func (p packageFunctions) add(file *ast.File) {
 func testFunctions(t *testing.T) map[string]packageFunctions {
 	t.Helper()
 	packages := map[string]packageFunctions{}
-	for _, f := range checkout.GoFiles(t) {
+	for _, f := range goFiles(t) {
 		if !f.Test() {
 			continue
 		}

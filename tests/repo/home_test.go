@@ -24,7 +24,7 @@ func TestTestProgramsHaveTheirOwnHome(t *testing.T) {
 	isMain := func(call *ast.CallExpr) bool { return types.ExprString(call.Fun) == "testenv.Main" }
 
 	needs, has := map[string]bool{}, map[string]bool{}
-	for _, f := range checkout.GoFiles(t) {
+	for _, f := range goFiles(t) {
 		if slices.ContainsFunc(f.AST.Imports, needsHome) {
 			needs[f.Dir()] = true
 		}

@@ -38,7 +38,7 @@ func mutexFields(f checkout.GoFile) (all []string) {
 
 // lockOrder returns the files of the ordered packages, and the order of locks that one of them has.
 func lockOrder(t *testing.T) (files []checkout.GoFile, order string) {
-	for _, f := range checkout.GoFiles(t) {
+	for _, f := range goFiles(t) {
 		if f.Test() || !slices.Contains(lockOrderPackages, f.Dir()) {
 			continue
 		}

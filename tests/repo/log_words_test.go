@@ -16,7 +16,7 @@ func TestInfoLogsUseTheGlossary(t *testing.T) {
 	glossary := checkout.Read(t, "docs/reference/glossary.md")
 
 	logs := 0
-	for _, f := range checkout.GoFiles(t) {
+	for _, f := range goFiles(t) {
 		if f.Test() {
 			continue
 		}

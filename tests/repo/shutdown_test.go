@@ -20,7 +20,7 @@ func TestProgramsShutDownInOneForm(t *testing.T) {
 			programs[path] += b.Text
 		}
 	}
-	for _, f := range checkout.GoFiles(t) {
+	for _, f := range goFiles(t) {
 		if checkout.IsUnderAny("examples", f.Dir()) && !f.Test() {
 			programs[f.Name] = checkout.Read(t, f.Name)
 		} else {

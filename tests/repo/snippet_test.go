@@ -69,7 +69,7 @@ func overwritesError(block *ast.BlockStmt) bool {
 // default fabric-node server, which requires a password, or an embedded one.
 func TestDocumentedConfigsLogIn(t *testing.T) {
 	literal := regexp.MustCompile(`fabric\.Config\{[^}]*\}`)
-	for _, f := range checkout.GoFiles(t) {
+	for _, f := range goFiles(t) {
 		for _, config := range literal.FindAllString(f.AST.Doc.Text(), -1) {
 			if !strings.Contains(config, "Login: ") && !strings.Contains(config, "InProcessServer") {
 				t.Errorf("%s shows %s, want one with Login", f.Name, config)
@@ -87,7 +87,7 @@ func TestFirstConfigsSetLogger(t *testing.T) {
 			texts[path] = checkout.Read(t, path)
 		}
 	}
-	for _, f := range checkout.GoFiles(t) {
+	for _, f := range goFiles(t) {
 		texts[f.Name] = f.AST.Doc.Text()
 	}
 
