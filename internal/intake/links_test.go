@@ -20,3 +20,16 @@ func TestProbeOpensALinkOnlyAtItsFirstMessage(t *testing.T) {
 		}
 	}
 }
+
+// Probe releases the lock between opening a link and handling the probe, so Expire can run there.
+func TestNewLinkDoesNotExpire(t *testing.T) {
+	links := New(Config{Bytes: 1 << 20, MaxPayload: 1 << 20})
+	now := time.Now()
+	links.openLink("a", wire.Tag{Kind: wire.KindProbe, ID: 1, Secret: "link"}, 1, now)
+
+	const connected = true
+	links.Expire(now, connected, nil)
+	if got := links.Len(); got != 1 {
+		t.Errorf("%d links are open, want 1", got)
+	}
+}
