@@ -19,8 +19,9 @@ func NewBroadcast(a *cli.App) *cobra.Command {
 Without DATA the message is empty, and - reads it from stdin. An empty fabric is not an
 error.
 
-With --mode acked, the command fails and names each member that did not receive the
-message. With --mode durable, members with a mailbox receive it even if they are down.`,
+With --mode acked, the command fails and names each listed member that did not receive
+the message. A member that is reconnecting may not be listed. With --mode durable, members
+with a mailbox receive it even if they are down.`,
 		Example: `  fabric-node broadcast -k shop "reload"
   fabric-node broadcast -k shop - <config.json`,
 		Args: cli.Exactly(0, 1, "[DATA or -]"),
