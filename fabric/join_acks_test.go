@@ -1,0 +1,73 @@
+package fabric_test
+
+import (
+	"errors"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// The holder reconnects while a second process waits for its PID, and so is the only subscriber.
+func TestProcessThatWaitsForAPIDAcknowledgesNothing(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := join(t, s, "a")
+		b, link := joinLink(t, s, "b")
+		second := natstest.Go(func() error {
+			_, err := fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "b", NATS: s.Link().Options()})
+			return err
+		})
+		time.Sleep(500 * time.Millisecond)
+
+		link.Sever()
+		mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable})
+		err := a.SendMsg(within(t, 500*time.Millisecond), &fabric.Message{To: "b", Mode: fabric.Acked})
+		if !errors.Is(err, fabric.ErrUnknownOutcome) {
+			t.Errorf("an Acked message returned %v, want ErrUnknownOutcome", err)
+		}
+		link.Heal()
+
+		if err := natstest.Await(t, "the second Join", second); !errors.Is(err, fabric.ErrPIDInUse) {
+			t.Fatalf("the second Join returned %v, want ErrPIDInUse", err)
+		}
+		if _, err := b.Receive(within(t, 5*time.Second)); err != nil {
+			t.Errorf("the holder has not received the Reliable message: %v", err)
+		}
+	})
+}
+
+// After a crash, senders need not wait until the successor has the PID.
+func TestFailedJoinLogsAcknowledgedMessages(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := join(t, s, "a")
+		_, link := joinLink(t, s, "b")
+		link.Sever()
+
+		var warned atomic.Bool
+		logger := natstest.OnLog(func(r slog.Record) {
+			if r.Level == slog.LevelWarn && strings.Contains(r.Message, "messages that have arrived") {
+				warned.Store(true)
+			}
+		})
+		ctx := within(t, time.Second)
+		successor := natstest.Go(func() error {
+			_, err := fabric.Join(ctx, fabric.Config{Cluster: "c", PID: "b", NATS: s.Link().Options(), Logger: logger})
+			return err
+		})
+		time.Sleep(500 * time.Millisecond)
+		mustSendMsg(t, ctx, a, &fabric.Message{To: "b", Mode: fabric.Acked})
+
+		if natstest.Await(t, "the successor's Join", successor) == nil {
+			t.Fatal("the successor has joined within the old lease")
+		}
+		if !warned.Load() {
+			t.Error("the failed Join has not logged the message")
+		}
+	})
+}
