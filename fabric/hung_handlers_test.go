@@ -58,7 +58,7 @@ func requestInVain(t *testing.T, from *fabric.Node, key string, count int) {
 }
 
 func TestHungHandlersAreReported(t *testing.T) {
-	natstest.Gate(t)
+	natstest.Medium(t)
 	hang := handlerTaking(time.Hour)
 	for name, row := range map[string]struct {
 		play func(t *testing.T, a, b *fabric.Node)

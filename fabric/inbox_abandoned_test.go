@@ -10,7 +10,7 @@ import (
 )
 
 func TestClosingNodeLogsUnhandledMessages(t *testing.T) {
-	natstest.Gate(t)
+	natstest.Medium(t)
 	slow := handlerTaking(10 * time.Second)
 	handle := func(ctx context.Context, n *fabric.Node) { n.Handle(ctx, 1, slow) }
 	byKey := func(ctx context.Context, n *fabric.Node) { n.HandleByKey(ctx, 2, keyIsType, slow) }
