@@ -38,6 +38,32 @@ func testClaim(t *testing.T, total uint64) {
 	}
 }
 
+func TestRepliesHaveABudgetOfTheirOwn(t *testing.T) {
+	const limit = 1000
+	links := New(Config{Bytes: limit})
+	begin := func(kind wire.Kind, want error) *Link {
+		t.Helper()
+		l := newLink(links, "a", wire.Tag{})
+		if err := l.beginPartial(&Arrival{Item: wire.Item{Kind: kind, Total: limit}}); err != want {
+			t.Fatalf("the first part of kind %c: got %v, want %v", kind, err, want)
+		}
+		return l
+	}
+	begin(wire.KindSend, nil)
+	reply := begin(wire.KindReply, nil)
+	waiting := begin(wire.KindError, errNoMemory)
+	if got := links.Reserved(); got != 2*limit {
+		t.Errorf("%d bytes are reserved, want %d", got, 2*limit)
+	}
+
+	reply.dropPartial()
+	if !waiting.resume.Load() {
+		t.Error("the second reply still waits after the first was dropped, want it to resume")
+	}
+	begin(wire.KindSend, errNoMemory)
+	begin(wire.KindError, nil)
+}
+
 // partLink returns a link to which messages come, without a network.
 func partLink(memory int64) *Link {
 	l := newLink(New(Config{Messages: 1000, Bytes: memory, Backpressure: true}), "a", wire.Tag{Nonce: "012345", Secret: "0123456789"})
