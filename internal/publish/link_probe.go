@@ -47,6 +47,9 @@ func (t *probeTimer) handleAck(now time.Time, progress bool) {
 // handleBounce records that a message or probe had no subscriber.
 func (t *probeTimer) handleBounce() { t.bounced, t.changed = true, true }
 
+// ignored reports whether a probe has had no answer by the time of the next one.
+func (t *probeTimer) ignored() bool { return t.probes >= 2 }
+
 // A Suspicion describes a receiver that does not respond.
 type Suspicion struct {
 	Bounced         bool          // the last message or probe had no subscriber
@@ -60,7 +63,7 @@ type Suspicion struct {
 // cost a read of the bucket, so check reports it again only after another probe or bounce.
 func (t *probeTimer) check(now time.Time) (probeDue, suspect bool, why Suspicion) {
 	bounced := t.bounced
-	suspect = t.changed && (bounced || t.probes >= 2)
+	suspect = t.changed && (bounced || t.ignored())
 	t.changed = false
 	if probeDue = !now.Before(t.due); probeDue {
 		if t.probes == 0 {
