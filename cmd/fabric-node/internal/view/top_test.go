@@ -32,6 +32,19 @@ func TestTopShowsCountsAndCommandsInFull(t *testing.T) {
 	}
 }
 
+// A bare count would read as an index.
+func TestTopShowsHoldingsAsStatusDoes(t *testing.T) {
+	got := topScreen(t, &status.Fabric{
+		Groups: []status.Group{{Name: "orders", Partitions: true, Total: 8}},
+		Members: []status.Member{{PID: "a", Since: time.Now(), Holds: []status.Holding{
+			{Group: "sites", Count: 1, Indices: "0"}, {Group: "orders", Count: 4, Indices: "0-3"},
+		}}},
+	})
+	if want := "sites 0, orders 4/8"; !strings.Contains(got, want) {
+		t.Errorf("top shows\n%s\nwant %q", got, want)
+	}
+}
+
 // An election that was left in good order, as after a one-off command, is not a problem.
 func TestTopIgnoresIdleElections(t *testing.T) {
 	got := topScreen(t, &status.Fabric{Elections: []status.Election{{Name: "migrate", Term: 1, Ended: time.Now()}}})
