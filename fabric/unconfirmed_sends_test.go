@@ -13,6 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric/classic/cluster"
 	"github.com/natsfabric/natsfabric/fabric/classic/clustertalk"
 	"github.com/natsfabric/natsfabric/fabric/classic/raft"
+	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -234,4 +235,44 @@ func TestLeaveWarnsOfOtherLosses(t *testing.T) {
 			checkLineEndings(t, lines(), row.want)
 		})
 	}
+}
+
+func TestFinishSends(t *testing.T) {
+	natstest.Medium(t)
+	start := func(t *testing.T, from *fabric.Node, to fabric.PID) <-chan int {
+		mustSendMsg(t, t.Context(), from, &fabric.Message{To: to, Mode: fabric.Reliable})
+		ctx := within(t, time.Minute)
+		return natstest.Go(func() int { return inside.Host(from).FinishSends(ctx) })
+	}
+	check := func(t *testing.T, result <-chan int, limit time.Duration, want int) {
+		t.Helper()
+		if got := natstest.AwaitWithin(t, limit, "FinishSends", result); got != want {
+			t.Errorf("%d messages were not delivered, want %d", got, want)
+		}
+	}
+
+	natstest.RunBubble(t, "two nodes end together", func(t *testing.T, s *natstest.Server) {
+		a, link, b := joinTwo(t, s)
+		link.Delay(20 * time.Millisecond)
+		fromA, fromB := start(t, a, "b"), start(t, b, "a")
+		check(t, fromA, time.Second, 0)
+		check(t, fromB, time.Second, 0)
+	})
+	natstest.RunBubble(t, "a waiting node accepts no messages", func(t *testing.T, s *natstest.Server) {
+		a, _, b := joinTwo(t, s)
+		_, link := joinLink(t, s, "c")
+		link.Sever()
+		result := start(t, b, "c")
+		time.Sleep(time.Second)
+		if err := a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Acked}); !errors.Is(err, fabric.ErrUnreachable) {
+			t.Errorf("a message to the waiting node: got %v, want ErrUnreachable", err)
+		}
+		link.Heal()
+		check(t, result, fabric.DefaultLease, 0)
+	})
+	natstest.RunBubble(t, "the lease ends", func(t *testing.T, s *natstest.Server) {
+		a, link, _ := joinTwo(t, s)
+		link.Cut()
+		check(t, start(t, a, "b"), fabric.DefaultLease, 1)
+	})
 }
