@@ -270,6 +270,28 @@ func TestFinishSends(t *testing.T) {
 		link.Heal()
 		check(t, result, fabric.DefaultLease, 0)
 	})
+	for name, reads := range map[string]bool{"a replay finishes": true, "a replay is stuck": false} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			const count = 1000 // several windows
+			a := startAbsence(t, s, absenceConfig{})
+			a.broadcast(t, count)
+			a.end(t)
+			time.Sleep(time.Second)
+			if reads {
+				a.arrived.collect(t, a.away, time.Millisecond)
+			}
+
+			undelivered := inside.Host(a.sender).FinishSends(within(t, endTimeout))
+			natstest.Check(t, a.sender.Leave(t.Context()))
+			if reads && undelivered > 0 {
+				t.Errorf("%d messages were not delivered, want the sender to wait for them", undelivered)
+			}
+			missing := count - int(a.away.Stats().Received)
+			if got := len(a.reported.get()); got != missing {
+				t.Errorf("%d messages were reported, want the %d that are missing", got, missing)
+			}
+		})
+	}
 	natstest.RunBubble(t, "the lease ends", func(t *testing.T, s *natstest.Server) {
 		a, link, _ := joinTwo(t, s)
 		link.Cut()

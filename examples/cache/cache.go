@@ -160,8 +160,8 @@ func (c *cache) followMembers(ready chan<- struct{}) {
 		case change.Kind == fabric.Joined && pid != c.node.PID():
 			c.tasks.Go(func() { c.copyFrom(ctx, pid) })
 		case change.Kind == fabric.Joined, change.Kind == fabric.Left, change.Kind == fabric.Failed:
-			// Either this process was out of the view, and may have missed anybody's writes, or another
-			// one is gone, whose last writes may have reached only some members.
+			// Either this process was out of the view, and may have missed anybody's writes, or
+			// another one is gone, whose last writes may have reached only some members.
 			c.tasks.Go(func() { c.copyFromAll(ctx) })
 		}
 	}
