@@ -68,7 +68,7 @@ func open(ctx context.Context, cfg fabric.Config) (*cache, error) {
 
 	ready := make(chan struct{})
 	// With one worker, a reply has every write that arrived before its request.
-	c.tasks.Go(func() { _ = c.node.Handle(c.node.Context(), 1, c.handle) })
+	c.tasks.Go(func() { _ = c.node.Handle(context.WithoutCancel(ctx), 1, c.handle) })
 	c.tasks.Go(func() { c.followMembers(ready) })
 	select {
 	case <-ready:
@@ -78,10 +78,12 @@ func open(ctx context.Context, cfg fabric.Config) (*cache, error) {
 	}
 }
 
-// close waits until the other members have this process's writes, and leaves.
+// close waits until the others have this process's writes, and leaves, even if ctx has ended.
 func (c *cache) close(ctx context.Context) error {
 	defer c.tasks.Wait()
-	return c.node.Drain(ctx)
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
+	defer cancel()
+	return c.node.Drain(limited)
 }
 
 func (c *cache) get(key string) string {
