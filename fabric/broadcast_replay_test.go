@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -225,6 +226,22 @@ func TestCallsBehindAStalledReplay(t *testing.T) {
 		err := a.sender.Drain(within(t, time.Second))
 		if lost, ok := errors.AsType[*fabric.DrainError](err); !ok || lost.Unacknowledged != 10 {
 			t.Errorf("Drain returned %v, want 10 unacknowledged messages", err)
+		}
+	})
+}
+
+// That is how fabric-node pipe ends.
+func TestFinishSendsReportsAStalledReplay(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := startAbsence(t, s, absenceConfig{})
+		a.broadcast(t, window+10)
+		a.end(t)
+		time.Sleep(time.Second)
+
+		inside.Host(a.sender).FinishSends(within(t, time.Second))
+		if got, want := a.reported.get(), idRange(window+1, window+10); !slices.Equal(got, want) {
+			t.Errorf("reported: %v, want %v", got, want)
 		}
 	})
 }
