@@ -53,7 +53,7 @@ func newMovedFabric(t *testing.T, nc *nats.Conn, cluster string, replicas int) *
 	for _, w := range []kv.Write{
 		{Key: "e.job.runs", Value: bytes.Repeat([]byte("0123456789"), 500), GuardKey: "c.e.job", GuardRev: claim},
 		{Key: "e.job.deleted", Absent: true},
-		{Key: "n.a.job.j", Value: []byte("follows"), TTL: time.Hour},
+		{Key: "n.a.job.j", Value: []byte("follows"), TTL: time.Hour, ID: new(kv.WriteID)},
 		{Key: "s.a", Value: []byte("session")},
 	} {
 		w.Patient = true

@@ -44,9 +44,10 @@ func recordReplies(t *testing.T, nc *nats.Conn) (said []string) {
 			Error struct {
 				Code int `json:"err_code"`
 			} `json:"error"`
-			Seq     uint64
-			Config  json.RawMessage
-			Message struct {
+			Seq       uint64
+			Duplicate bool
+			Config    json.RawMessage
+			Message   struct {
 				Seq  uint64
 				Data []byte
 			}
@@ -57,8 +58,8 @@ func recordReplies(t *testing.T, nc *nats.Conn) (said []string) {
 			}
 		}
 		after := func(seq uint64) uint64 { return max(seq, first) - first }
-		said = append(said, fmt.Sprintf("%s: %v, code %d, stored %d, read %d %s, stream %t",
-			what, err, a.Error.Code, after(a.Seq), after(a.Message.Seq), a.Message.Data, a.Config != nil))
+		said = append(said, fmt.Sprintf("%s: %v, code %d, stored %d, read %d %s, stream %t, duplicate %t",
+			what, err, a.Error.Code, after(a.Seq), after(a.Message.Seq), a.Message.Data, a.Config != nil, a.Duplicate))
 		if first == 0 && a.Seq > 0 {
 			first = a.Seq - 1
 		}
@@ -67,6 +68,7 @@ func recordReplies(t *testing.T, nc *nats.Conn) (said []string) {
 		m, err := nc.Request("$JS.API."+verb, []byte(req), time.Second)
 		say(verb, m, err)
 	}
+	id := "" // the Nats-Msg-Id of the next writes
 	put := func(key string, rev uint64, guard, value, ttl string) {
 		m := nats.NewMsg(simKV + key)
 		m.Data = []byte(value)
@@ -76,6 +78,9 @@ func recordReplies(t *testing.T, nc *nats.Conn) (said []string) {
 		m.Header.Set("Nats-Expected-Last-Subject-Sequence", fmt.Sprint(rev))
 		if guard != "" {
 			m.Header.Set("Nats-Expected-Last-Subject-Sequence-Subject", simKV+guard)
+		}
+		if id != "" {
+			m.Header.Set("Nats-Msg-Id", id)
 		}
 		if ttl != "" {
 			m.Header.Set("Nats-TTL", ttl)
@@ -118,6 +123,14 @@ func recordReplies(t *testing.T, nc *nats.Conn) (said []string) {
 	put("c.p.a", 0, "s.a", "dead again", "") // 9
 	put("s.a", 9, "c.p.a", "s5", "2")        // 10
 	get("s.a")
+	id = "shared"
+	put("s.a", 1, "c.p.a", "s6", "") // refused, which does not use up the ID
+	put("s.a", 9, "c.p.a", "s6", "") // 11
+	put("s.a", 9, "c.p.a", "s7", "") // a duplicate
+	put("s.b", 0, "", "s1", "")      // a duplicate, although its key is another
+	put("s.a", 1, "c.p.a", "s7", "") // refused: the guard comes first
+	time.Sleep(simDuplicateWindow + time.Second)
+	put("s.a", 9, "c.p.a", "s7", "") // 12
 	for range 2 {
 		m := natstest.Must(feed.NextMsg(time.Second))(t)
 		seq := uint64(0)

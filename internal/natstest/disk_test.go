@@ -45,6 +45,11 @@ func TestSlowDisk(t *testing.T) {
 				t.Errorf("Update of an old revision = %v, want ErrKeyExists", err)
 			}
 		})
+		takes("a write and its duplicate", writeTime, func() {
+			for range 2 {
+				Must(JetStream(t, nc).Publish(ctx, "$KV.b.key", nil, jetstream.WithMsgID("id")))(t)
+			}
+		})
 		takes("a write to no bucket", 0, func() {
 			if _, err := nc.Request("$KV.other.key", nil, time.Second); !errors.Is(err, nats.ErrNoResponders) {
 				t.Errorf("write to no bucket = %v, want ErrNoResponders", err)
@@ -57,8 +62,8 @@ func TestSlowDisk(t *testing.T) {
 		s.Restart()
 		time.Sleep(time.Second)
 		takes("a write after a restart", writeTime, put)
-		if got := disk.Stored(); got != 102 {
-			t.Errorf("Stored = %d, want 102", got)
+		if got := disk.Stored(); got != 103 {
+			t.Errorf("Stored = %d, want 103", got)
 		}
 	})
 }
