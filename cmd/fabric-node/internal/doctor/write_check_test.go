@@ -1,0 +1,86 @@
+package doctor
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// doctorOfFourMembers returns a doctor that has read the records of a fabric, and has no findings.
+func doctorOfFourMembers(t *testing.T, s *natstest.Server, lease, roundTrip time.Duration) *doctor {
+	for i := range 4 {
+		cfg := fabric.Config{Cluster: "c", Env: "test", PID: fabric.PID(fmt.Sprint("m", i)), Lease: lease, Conn: s.Connect()}
+		node := natstest.Must(fabric.Join(t.Context(), cfg))(t)
+		t.Cleanup(func() { node.Leave(natstest.Within(t, time.Minute)) })
+	}
+
+	link := s.Link()
+	link.Delay(roundTrip)
+	nc := s.Connect(link.Options()...)
+	bucket := kv.New(nc, kv.Config{Name: kv.Name("c", "test"), Logger: slog.New(slog.DiscardHandler)})
+	d := &doctor{App: &cli.App{}, Role: fabric.RoleAdmin, nc: nc, bucket: bucket}
+	d.checkRecords(t.Context())
+	d.Found = nil
+	return d
+}
+
+func TestSyncTimeAdvice(t *testing.T) {
+	natstest.Medium(t)
+	const ms = time.Millisecond
+	for _, tt := range []struct {
+		name                              string
+		lease, syncTime, roundTrip, stall time.Duration
+		wantAdvice                        bool
+	}{
+		{name: "beyond the limit", lease: 2 * time.Second, syncTime: 60 * ms, wantAdvice: true},
+		{name: "a longer lease", lease: 3 * time.Second, syncTime: 60 * ms},
+		{name: "a distant doctor", lease: 2 * time.Second, syncTime: 10 * ms, roundTrip: 100 * ms},
+		{name: "one slow write", lease: 2 * time.Second, syncTime: 10 * ms, stall: 300 * ms},
+	} {
+		natstest.RunBubble(t, tt.name, func(t *testing.T, s *natstest.Server) {
+			d := doctorOfFourMembers(t, s, tt.lease, tt.roundTrip)
+			s.SlowDisk(natstest.BucketWrites, tt.syncTime).Stall(tt.stall)
+			d.checkBucketWrites(t.Context())
+
+			if got := d.Found.has("disk", healthy, "a faster disk"); got != tt.wantAdvice {
+				t.Errorf("found %v, want advice: %t", d.Found, tt.wantAdvice)
+			}
+			if got := d.Found.worst(); got != healthy {
+				t.Errorf("the severity of %v is %v, want %v", d.Found, got, healthy)
+			}
+		})
+	}
+}
+
+func TestTimeoutTellsOverloadFromAFullDisk(t *testing.T) {
+	natstest.Medium(t)
+	for name, full := range map[string]bool{"overload": false, "full disk": true} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			d := doctorOfFourMembers(t, s, fabric.DefaultLease, 0)
+			if full {
+				defer s.Intercept(natstest.BucketWrites, func([]byte) []byte { return nil })()
+			} else {
+				s.SlowDisk(natstest.BucketWrites, 900*time.Millisecond)
+			}
+			time.Sleep(2 * fabric.DefaultLease)
+			d.checkBucketWrites(t.Context())
+
+			if len(d.Found) != 1 || d.Found[0].Severity != Critical {
+				t.Fatalf("found %v, want one critical finding", d.Found)
+			}
+			if f := d.Found[0]; strings.Contains(f.Message, "overloaded") == full {
+				t.Errorf("the message is %q, want overload named: %t", f.Message, !full)
+			}
+			if f := d.Found[0]; strings.Contains(f.Fix, "free space") != full {
+				t.Errorf("the fix is %q, want disk space named: %t", f.Fix, full)
+			}
+		})
+	}
+}
