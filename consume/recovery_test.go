@@ -65,6 +65,33 @@ func TestCrashingMessageIsShown(t *testing.T) {
 	})
 }
 
+// Without Attempts, a crash loop costs few writes, and still shows a message deep in the backlog.
+func TestBacklogInACrashLoop(t *testing.T) {
+	natstest.Medium(t)
+	withFixture(t, func(t *testing.T, b *fixture) {
+		const crashing = 200
+		key := keysOfOnePartition(1)[0]
+		for range crashing + 10 {
+			b.send(key)
+		}
+		var writes atomic.Int32
+		natstest.Subscribe(t, b.js.Conn(), "$KV.*.d.g."+consumerecord.CursorName(7), func(*nats.Msg) { writes.Add(1) })
+
+		// The first two crashes have another cause, and start the tracking.
+		for i, seq := range []uint64{2, 4, crashing, crashing, crashing} {
+			b.runUntilCrash(natstest.Within(t, time.Minute), fmt.Sprint("m", i), Config{}, func(m *Message) bool { return m.Sequence == seq })
+		}
+
+		if got := writes.Load(); got > crashing {
+			t.Errorf("%d messages took %d writes, want at most one each", crashing, got)
+		}
+		stuck := b.lag(&testMember{node: b.node("operator")}).Stuck
+		if len(stuck) != 1 || stuck[0].Sequence != crashing {
+			t.Errorf("ReadLag shows %+v, want the message %d", stuck, crashing)
+		}
+	})
+}
+
 // However many keys are stuck, they take at most a quarter of a bucket with a size limit. All are handled after the outage.
 func TestStuckKeysLeaveRoomInBucket(t *testing.T) {
 	natstest.Slow(t)
