@@ -19,6 +19,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/lockrecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/lock"
 )
@@ -92,8 +93,11 @@ type lockLoad struct {
 	clients    []lockClient
 	goroutines int           // spread over the clients
 	name       func() string // of the next lock
-	rates      []float64
-	spread     int64 // the largest difference between the turns of two goroutines in one run
+	// warmUp is how long the load runs before it is measured. The same time passes after it, so
+	// that the work which it has left to its servers does not slow the other side.
+	warmUp time.Duration
+	rates  []float64
+	spread int64 // the largest difference between the turns of two goroutines in one run
 }
 
 // run has the goroutines lock and unlock without a pause. It measures from the moment at which each has had a turn, so
@@ -122,6 +126,7 @@ func (l *lockLoad) run(b *testing.B) {
 		})
 	}
 	warm.Wait()
+	time.Sleep(l.warmUp)
 	counts, began := make([]int64, len(turns)), time.Now()
 	for i := range turns {
 		counts[i] = turns[i].Load()
@@ -136,6 +141,7 @@ func (l *lockLoad) run(b *testing.B) {
 	l.spread = max(l.spread, slices.Max(counts)-slices.Min(counts))
 	stop.Store(true)
 	done.Wait()
+	time.Sleep(l.warmUp)
 }
 
 // compareLocks alternates between two loads, and reports their rates and the ratio of the first to the second.
@@ -160,10 +166,10 @@ func onEachSetup(b *testing.B, f func(b *testing.B, servers int)) {
 	}
 }
 
-func compareWithEtcd(b *testing.B, clients, goroutines int, name func() string) {
+func compareWithEtcd(b *testing.B, clients, goroutines int, warmUp time.Duration, name func() string) {
 	onEachSetup(b, func(b *testing.B, servers int) {
-		etcd := &lockLoad{label: "etcd", clients: etcdLockClients(b, servers, clients), goroutines: goroutines, name: name}
-		ours := &lockLoad{label: "fabric", clients: fabricLockClients(b, servers, clients), goroutines: goroutines, name: name}
+		etcd := &lockLoad{label: "etcd", clients: etcdLockClients(b, servers, clients), goroutines: goroutines, name: name, warmUp: warmUp}
+		ours := &lockLoad{label: "fabric", clients: fabricLockClients(b, servers, clients), goroutines: goroutines, name: name, warmUp: warmUp}
 		compareLocks(b, ours, etcd)
 		if clients > 1 {
 			b.ReportMetric(float64(ours.spread), "fabric-turns-apart")
@@ -174,15 +180,16 @@ func compareWithEtcd(b *testing.B, clients, goroutines int, name func() string) 
 
 func oneName() string { return "x" }
 
-func BenchmarkLockUncontended(b *testing.B) { compareWithEtcd(b, 1, 1, oneName) }
+func BenchmarkLockUncontended(b *testing.B) { compareWithEtcd(b, 1, 1, 0, oneName) }
 
 // BenchmarkLockContended measures handovers among 50 connections, and how evenly they get the lock.
-func BenchmarkLockContended(b *testing.B) { compareWithEtcd(b, 50, 50, oneName) }
+func BenchmarkLockContended(b *testing.B) { compareWithEtcd(b, 50, 50, 0, oneName) }
 
-// BenchmarkLockNewNames has 64 goroutines of one process use each name once.
+// BenchmarkLockNewNames has 64 goroutines of one process use each name once. It measures the
+// sustained rate: a record expires some time after its release, which costs the server a third sync.
 func BenchmarkLockNewNames(b *testing.B) {
 	var last atomic.Int64
-	compareWithEtcd(b, 1, 64, func() string { return fmt.Sprint("order-", last.Add(1)) })
+	compareWithEtcd(b, 1, 64, 3*lockrecord.EmptyTTL, func() string { return fmt.Sprint("order-", last.Add(1)) })
 }
 
 // BenchmarkLockLongQueue compares 1,200 goroutines on one name with 20, in four processes. etcd takes no part, because
