@@ -55,6 +55,16 @@ func (c *contractCell) checkOneSIGTERM() {
 	}
 }
 
+// checkStopSignal checks that a worker gets no signal until its parent has exited.
+func (c *contractCell) checkStopSignal(stop func(a *proc)) {
+	flags := []string{"--stop-signal", "QUIT"}
+	if c.hasProtocol { // the signal follows only after this time
+		flags = append(flags, "--grace", "1s")
+	}
+	stop(c.startPair(workHasAWorker, flags...))
+	c.checkHandover("finished\nworker got SIGTERM\n")
+}
+
 func (c *contractCell) checkClosedOutput() {
 	var flags []string
 	if c.name == "consume" {

@@ -123,6 +123,17 @@ var situations = []situation{
 		c.checkHandover()
 		a.prints("killed the command.*not finished within 1s")
 	}},
+	{"--stop-signal after SIGTERM", nil, func(c *contractCell) {
+		c.checkStopSignal(func(a *proc) { a.Process.Signal(syscall.SIGTERM) })
+	}},
+	{"--stop-signal in a move", func(w wrapper) bool { return canMove(w) && !w.moveWaits }, func(c *contractCell) {
+		c.checkStopSignal(func(*proc) { c.requestMove() })
+	}},
+	{"--stop-signal KILL", nil, func(c *contractCell) {
+		a := c.prepare("a", workIdles, "--stop-signal", "KILL").start()
+		a.exits(exit.Usage)
+		a.prints("choose one of.*TERM")
+	}},
 	{"leftovers finish", nil, func(c *contractCell) {
 		c.startPair(workUploads)
 		c.touch("go")

@@ -31,6 +31,7 @@ const (
 	workIsSlow       = "is slow"             // it needs slowFinishTime after a request to finish
 	workIsStubborn   = "is stubborn"         // it ignores every request
 	workHasChildren  = "has children"        // one is in its process group, and on Linux one has left it
+	workHasAWorker   = "has a worker"        // it finishes after SIGQUIT, and leaves the worker
 	workUploads      = "leaves an upload"    // it exits with 0, and a child needs 2 s more
 	workDaemonizes   = "leaves a daemon"     // it exits with 0, and a child ignores every request
 	workLeavesSleep  = "leaves a sleep"      // and exits with 0
@@ -99,6 +100,10 @@ func (w *contractWork) act(behavior, attempt string) {
 	if behavior == workIsStubborn || behavior == workCleansUp || behavior == workIsSlow && w.asked == nil {
 		signal.Notify(term, syscall.SIGTERM)
 	}
+	if behavior == workHasAWorker {
+		signal.Notify(term, syscall.SIGQUIT)
+		w.startChild(behavior, false)
+	}
 	if behavior == workHasChildren {
 		w.startChild(workIsStubborn, false)
 		w.startChild(workIsStubborn, canFindStrays)
@@ -141,6 +146,11 @@ func (w *contractWork) act(behavior, attempt string) {
 		err := w.runInNewSession("sleep 1")
 		w.record("cleanup: %v, %d more signals", err, len(term))
 		os.Exit(1)
+	case workHasAWorker:
+		<-term
+		time.Sleep(300 * time.Millisecond) // a signal to the worker would be recorded by then
+		w.record("finished")
+		os.Exit(1)
 	case workPrints:
 		fmt.Println("a line")
 	case workReadsInput:
@@ -178,6 +188,14 @@ func (w *contractWork) actAsChild(behavior string) {
 		os.WriteFile("daemon", nil, 0o600)
 		<-w.whenExists("ping")
 		w.record("daemon is alive")
+		return
+	}
+	if behavior == workHasAWorker {
+		term := make(chan os.Signal, 1)
+		signal.Notify(term, syscall.SIGTERM)
+		os.Stdout.Close()
+		<-term
+		w.record("worker got SIGTERM")
 		return
 	}
 	if behavior != workUploads {

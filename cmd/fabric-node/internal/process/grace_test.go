@@ -1,6 +1,7 @@
 package process
 
 import (
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -32,6 +33,18 @@ func TestParseGrace(t *testing.T) {
 		}
 		if got, err := ParseGrace(fs, s, 2*s); got != tt.want || exit.Code(err) != tt.code {
 			t.Errorf("%q: got %v, %v; want %v and exit code %d", tt.args, got, err, tt.want, tt.code)
+		}
+	}
+}
+
+func TestStopSignalNames(t *testing.T) {
+	for name, valid := range map[string]bool{
+		"TERM": true, "sigquit": true, "WINCH": true,
+		"KILL": false, "STOP": false, "CONT": false, "0": false, "15": false, "": false,
+	} {
+		want := valid && runtime.GOOS != "windows"
+		if err := new(stopSignalFlag).Set(name); (err == nil) != want {
+			t.Errorf("--stop-signal %q: got %v, want it accepted: %t", name, err, want)
 		}
 	}
 }
