@@ -38,17 +38,6 @@ jobs:
       matrix:
         part: [lint, library, race, command, clusters]
     runs-on: ubuntu-latest
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          fetch-depth: 0 # tests build earlier releases from the history
-      - uses: actions/setup-go@v5
-        with:
-          go-version: "1.26"
-      - run: .ci/run ${{ matrix.part }}
-  slow:
-    runs-on: ubuntu-latest
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
@@ -57,7 +46,14 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version: "1.26"
+      - run: FABRIC_TEST=ci .ci/run ${{ matrix.part }}
+  vulnerabilities:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26"
       # Not part of .ci/run, because its result depends on an online database, and so on the day.
       - run: go run "$(grep govulncheck .ci/tools)" ./...
-      - run: .ci/promtool "$RUNNER_TEMP" && echo "$RUNNER_TEMP" >>"$GITHUB_PATH"
-      - run: FABRIC_TEST=ci .ci/test
