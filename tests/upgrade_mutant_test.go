@@ -34,6 +34,7 @@ var upgradeMutants = []natstest.Mutant{
 	upgradeMutant("another version of announcements", "internal/roster/wire.go", "const wireVersion = 5", "const wireVersion = 6", rollingUpdate),
 	upgradeMutant("another name for the lease of a session", "internal/lease/record.go", "`json:\"lease_ms\"`", "`json:\"lease\"`", mixedOthers, rollingUpdate),
 	upgradeMutant("another name for the term of a claim", "internal/lease/record.go", "	Term  uint64    `json:\"term\"`", "	Term  uint64    `json:\"osPID\"`", earlierStore),
+	upgradeMutant("another name for the mark of a manual run", "election/job_run.go", `json:"manual,`, `json:"by_hand,`, earlierStore),
 	upgradeMutant("another key for what a leader keeps", "internal/bucketkey/key.go", `prefixElectionValue = "e."`, `prefixElectionValue = "k."`, earlierStore),
 	upgradeMutant("another key for the value of an index", "internal/bucketkey/key.go", `prefixGroupValue    = "d."`, `prefixGroupValue = "w."`, earlierStore),
 }

@@ -1,0 +1,157 @@
+//go:build unix
+
+package tests
+
+import (
+	"context"
+	"errors"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/consume"
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// storeJobPeriod is the period of the jobs in a store. It has not ended when a test opens the store
+// after ten years.
+const storeJobPeriod = 20 * 365 * 24 * time.Hour
+
+// storeWork has the previous release leave jobs and a consumer group on the server at url. The
+// crossrelease files cannot do that, because they must also compile with releases without pauses.
+func storeWork(t *testing.T, url string) {
+	t.Helper()
+	program := natstest.Must(filepath.Abs("testdata/storework/main.go"))(t)
+	cmd := exec.CommandContext(t.Context(), "go", "run", program,
+		"-url", url, "-lease", storeLease.String(), "-period", storeJobPeriod.String())
+	cmd.Dir = previousRelease.sourceDir()
+	cmd.Env = append(cmd.Environ(), "GOWORK=off")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("storework with %s: %v\n%s", previousRelease.version, err, out)
+	}
+}
+
+// checkWork continues the jobs and the consumer group of testdata/storework.
+func (o *openedStore) checkWork(n *fabric.Node) {
+	if !o.facts.HasWork {
+		return
+	}
+	o.checkRuns(n)
+	o.checkDueJobs(n)
+	o.checkPausedJob(n)
+	o.checkConsumerGroup(n)
+}
+
+func (o *openedStore) job(n *fabric.Node, name string) *election.Election {
+	return natstest.Must(election.New(n, election.Config{Name: name, Command: name}))(o.t)
+}
+
+// checkRuns checks that each stored run still means the same.
+func (o *openedStore) checkRuns(n *fabric.Node) {
+	type summary struct {
+		result          string
+		retry           int
+		manual, resumed bool
+	}
+	for name, want := range map[string][]summary{
+		"succeeded": {{result: "ok"}},
+		"manual":    {{result: "ok", manual: true}},
+		"failed":    {{result: "failed"}, {result: "failed", retry: 1, resumed: true}},
+		"canceled":  {{result: "canceled"}},
+		"paused":    {{result: "interrupted"}, {result: "interrupted", resumed: true}},
+	} {
+		var got []summary
+		for _, r := range natstest.Must(o.job(n, name).Runs(natstest.Within(o.t, waitTimeout)))(o.t) {
+			got = append(got, summary{result: r.Result(), retry: r.Retry, manual: r.Manual, resumed: !r.Continues.IsZero()})
+		}
+		if !slices.Equal(got, want) {
+			o.t.Errorf("job %q has the runs %+v, want %+v", name, got, want)
+		}
+	}
+}
+
+// checkDueJobs checks that a regular run counts for its period, and that a manual one does not.
+func (o *openedStore) checkDueJobs(n *fabric.Node) {
+	for name, want := range map[string]bool{"succeeded": false, "failed": false, "canceled": false, "manual": true} {
+		ran := false
+		_, err := o.job(n, name).Once(natstest.Within(o.t, waitTimeout), storeJobPeriod, func(context.Context, *election.Term) error {
+			ran = true
+			return nil
+		})
+		natstest.Check(o.t, err)
+		if ran != want {
+			o.t.Errorf("Once has run job %q: %v, want %v", name, ran, want)
+		}
+	}
+}
+
+// checkPausedJob checks that the pause holds, and that the job then resumes at its checkpoint.
+func (o *openedStore) checkPausedJob(n *fabric.Node) {
+	var dump, checkpoint string
+	resume := func(ctx context.Context, term *election.Term) (err error) {
+		dump, err = election.Step(ctx, term, "dump", func(context.Context) (string, error) { return "a second dump", nil })
+		if err != nil {
+			return err
+		}
+		_, err = election.Step(ctx, term, "upload", func(ctx context.Context) (string, error) { return "", term.Last(ctx, &checkpoint) })
+		return err
+	}
+
+	ctx := natstest.Within(o.t, waitTimeout)
+	job := o.job(n, "paused")
+	_, err := job.Once(ctx, storeJobPeriod, resume)
+	if paused, ok := errors.AsType[*election.PausedError](err); !ok || paused.Pause.Reason != "new disks" {
+		o.t.Errorf("Once of the paused job = %v, want a pause for new disks", err)
+	}
+
+	natstest.Check(o.t, job.ResumeJob(ctx))
+	natstest.Must(job.Once(ctx, storeJobPeriod, resume))(o.t)
+	if want := "shop.sql"; dump != want {
+		o.t.Errorf("the finished step returns %q, want %q", dump, want)
+	}
+	if want := "part 2"; checkpoint != want {
+		o.t.Errorf("the unfinished step has the checkpoint %q, want %q", checkpoint, want)
+	}
+}
+
+// checkConsumerGroup checks that the group handles only the waiting messages, and then retries the
+// skipped one on request.
+func (o *openedStore) checkConsumerGroup(n *fabric.Node) {
+	ctx, stop := context.WithCancel(natstest.Within(o.t, waitTimeout))
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer stop()
+
+	var mu sync.Mutex // guards handled
+	var handled []uint64
+	cfg := consume.Config{Stream: "ORDERS", Group: "bills", KeyToken: 2}
+	member := natstest.Must(consume.Join(ctx, n, cfg))(o.t)
+	running.Go(func() {
+		err := member.Handle(ctx, func(_ context.Context, m *consume.Message) error {
+			mu.Lock()
+			defer mu.Unlock()
+			handled = append(handled, m.Sequence)
+			return nil
+		})
+		if ctx.Err() == nil {
+			o.t.Errorf("Handle has returned early: %v", err)
+		}
+	})
+	awaitHandled := func(want ...uint64) {
+		until(o.t, func() error {
+			mu.Lock()
+			defer mu.Unlock()
+			slices.Sort(handled)
+			return errorUnless(slices.Equal(handled, want), "the group has handled the messages %v, want %v", handled, want)
+		})
+	}
+
+	awaitHandled(5, 6)
+	natstest.Must(consume.RetrySkipped(ctx, n, cfg))(o.t)
+	awaitHandled(2, 5, 6)
+}
