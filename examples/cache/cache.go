@@ -68,7 +68,7 @@ func open(ctx context.Context, cfg fabric.Config) (*cache, error) {
 
 	ready := make(chan struct{})
 	// With one worker, a reply has every write that arrived before its request.
-	c.tasks.Go(func() { _ = c.node.Handle(context.WithoutCancel(ctx), 1, c.handle) })
+	go func() { _ = c.node.Handle(context.WithoutCancel(ctx), 1, c.handle) }() // Drain ends it
 	c.tasks.Go(func() { c.followMembers(ready) })
 	select {
 	case <-ready:
