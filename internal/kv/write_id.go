@@ -43,7 +43,7 @@ func (id *WriteID) current(reconnects uint64) string {
 func (id *WriteID) noteOutcome(value string, err error) {
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	replied := err == nil || IsAPIError(err) || isDuplicate(err)
+	replied := err == nil || IsAPIError(err) || IsDuplicate(err)
 	if replied && id.value == value {
 		id.value = ""
 	}
@@ -56,7 +56,8 @@ type duplicateError struct{ rev uint64 }
 func (e *duplicateError) Error() string { return "the server answered an earlier attempt too late" }
 func (e *duplicateError) Unwrap() error { return ErrUnknown }
 
-func isDuplicate(err error) bool {
+// IsDuplicate reports whether the server has discarded a write because of its [WriteID].
+func IsDuplicate(err error) bool {
 	_, ok := errors.AsType[*duplicateError](err)
 	return ok
 }
