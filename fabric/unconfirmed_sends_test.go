@@ -255,14 +255,24 @@ func TestFinishSends(t *testing.T) {
 		a, link, b := joinTwo(t, s)
 		link.Delay(20 * time.Millisecond)
 		fromA, fromB := start(t, a, "b"), start(t, b, "a")
-		check(t, fromA, time.Second, 0)
-		check(t, fromB, time.Second, 0)
+		// Each may reject the other's message, but neither waits for its timeout.
+		natstest.AwaitWithin(t, time.Second, "FinishSends of a", fromA)
+		natstest.AwaitWithin(t, time.Second, "FinishSends of b", fromB)
 	})
 	natstest.RunBubble(t, "a waiting node accepts no messages", func(t *testing.T, s *natstest.Server) {
 		a, _, b := joinTwo(t, s)
 		_, link := joinLink(t, s, "c")
 		link.Sever()
 		result := start(t, b, "c")
+		time.Sleep(time.Millisecond)
+		for _, mode := range []fabric.Mode{fabric.Acked, fabric.Reliable} {
+			err := a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: mode})
+			time.Sleep(10 * time.Millisecond)
+			if err := errors.Join(err, a.Flush(t.Context())); !errors.Is(err, fabric.ErrInboxFull) {
+				t.Errorf("a message of mode %v before the node unsubscribes: got %v, want ErrInboxFull", mode, err)
+			}
+		}
+
 		time.Sleep(time.Second)
 		if err := a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Acked}); !errors.Is(err, fabric.ErrUnreachable) {
 			t.Errorf("a message to the waiting node: got %v, want ErrUnreachable", err)
