@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -210,38 +209,41 @@ func TestFlushWaitsForASlowReplay(t *testing.T) {
 	})
 }
 
-func TestCallsBehindAStalledReplay(t *testing.T) {
+// The member could be waiting for the very goroutine that sends the direct message.
+func TestStalledReplayLetsLaterMessagesPass(t *testing.T) {
 	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := startAbsence(t, s, absenceConfig{}) // nothing reads the member's inbox
-		a.broadcast(t, window+10)
+		const count = 50 // more than the window takes, and nothing reads the inbox
+		a := startAbsence(t, s, absenceConfig{})
+		for range count {
+			natstest.Check(t, a.sender.Broadcast(t.Context(), make([]byte, 100<<10)))
+		}
 		a.end(t)
 
-		if err := a.sender.Flush(t.Context()); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("Flush returned %v, want a timeout", err)
+		mustSend(t, within(t, 11*time.Second), a.sender, "away", nil)
+		if err := a.sender.Flush(t.Context()); !errors.Is(err, fabric.ErrUnreachable) {
+			t.Errorf("Flush returned %v, want ErrUnreachable", err)
 		}
-		if _, err := a.sender.Request(t.Context(), "away", make([]byte, 400<<10)); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a large request returned %v, want a timeout", err)
-		}
-		err := a.sender.Drain(within(t, time.Second))
-		if lost, ok := errors.AsType[*fabric.DrainError](err); !ok || lost.Unacknowledged != 10 {
-			t.Errorf("Drain returned %v, want 10 unacknowledged messages", err)
+
+		a.arrived.collect(t, a.away, 0)
+		time.Sleep(time.Second)
+		got := slices.Sorted(slices.Values(append(a.arrived.get(), a.reported.get()...)))
+		if want := idRange(1, count+1); !slices.Equal(got, want) {
+			t.Errorf("arrived or reported: %v, want %v", got, want)
 		}
 	})
 }
 
-// That is how fabric-node pipe ends.
-func TestFinishSendsReportsAStalledReplay(t *testing.T) {
+func TestDrainCountsAStalledReplay(t *testing.T) {
 	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := startAbsence(t, s, absenceConfig{})
 		a.broadcast(t, window+10)
 		a.end(t)
-		time.Sleep(time.Second)
 
-		inside.Host(a.sender).FinishSends(within(t, time.Second))
-		if got, want := a.reported.get(), idRange(window+1, window+10); !slices.Equal(got, want) {
-			t.Errorf("reported: %v, want %v", got, want)
+		err := a.sender.Drain(within(t, time.Second))
+		if lost, ok := errors.AsType[*fabric.DrainError](err); !ok || lost.Unacknowledged != 10 {
+			t.Errorf("Drain returned %v, want 10 unacknowledged messages", err)
 		}
 	})
 }
