@@ -22,16 +22,13 @@ var (
 
 // go test succeeds if -run selects nothing, so renaming a test could silently remove it from a
 // script. Each alternative of a pattern must therefore match a test of the command's package.
+// TestTestCommands checks the commands in documents.
 func TestScriptsSelectExistingTests(t *testing.T) {
 	natstest.Medium(t)
-	files := []string{"CONTRIBUTING.md", "docs/internals/testing.md"}
-	for _, script := range natstest.Must(os.ReadDir(filepath.Join(root, ".ci")))(t) {
-		files = append(files, ".ci/"+script.Name())
-	}
-
 	packages := testFunctions(t)
 	found := 0
-	for _, file := range files {
+	for _, script := range natstest.Must(os.ReadDir(filepath.Join(root, ".ci")))(t) {
+		file := ".ci/" + script.Name()
 		for line := range strings.Lines(checkout.Read(t, file)) {
 			dir, patterns := parseSelection(line)
 			for _, pattern := range patterns {
@@ -42,8 +39,8 @@ func TestScriptsSelectExistingTests(t *testing.T) {
 			}
 		}
 	}
-	if found < 40 {
-		t.Errorf("found %d patterns, want at least 40: update runFlag", found)
+	if found < 30 {
+		t.Errorf("found %d patterns, want at least 30: update runFlag", found)
 	}
 }
 
@@ -59,7 +56,6 @@ func parseSelection(command string) (dir string, patterns []string) {
 	}
 
 	for word := range strings.FieldsSeq(run[1] + run[2]) {
-		word, _, _ = strings.Cut(word, "`") // the end of a command in a sentence
 		word = strings.Trim(word, `'"`)
 		if word == "^$" || shellExpansion.MatchString(word) { // benchmarks select no test on purpose
 			continue
