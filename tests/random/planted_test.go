@@ -124,6 +124,9 @@ func plantedFaults() map[string]plantedFault {
 			feature: locks(), want: "no progress of members",
 			inject: func(_ *host, a *actor) { a.link.Cut() },
 		},
+		"second holder in a bucket that a member has recreated": {
+			feature: locks(), inject: holdAcrossStoreLoss, want: "two holders of planted",
+		},
 		"lost Reliable message": {
 			feature: messaging(), want: "no progress of messaging",
 			inject: func(_ *host, a *actor) { a.received.Clear() },
@@ -217,6 +220,18 @@ func dropWrites(key string) func(*host, *actor) {
 	return func(_ *host, a *actor) {
 		a.run.server.Intercept(bucketSubject+key, func([]byte) []byte { return nil })
 	}
+}
+
+// holdAcrossStoreLoss gives a resource a second holder, which joins when the members have recreated
+// the lost bucket.
+func holdAcrossStoreLoss(_ *host, a *actor) {
+	r := a.run
+	always := func() bool { return true }
+	a.hold("planted", 0, always)
+
+	restartServerWith((*run).deleteStore)(nil, a)
+	time.Sleep(r.lease)
+	r.newPatientActor(&host{run: r, pid: "newcomer", dice: a.split()}).hold("planted", 0, always)
 }
 
 // plantedPlan returns the plan for a planted bug or a planted fault.
