@@ -34,6 +34,8 @@ type actor struct {
 	patient  bool
 	isWorker bool
 	nested   bool // it acts inside a callback
+	// receivesInOrder is set if it is the only reader of the inbox, and takes one message at a time.
+	receivesInOrder bool
 }
 
 func (r *run) newActor(ctx context.Context, p *process, role string, d *dice) *actor {

@@ -125,7 +125,7 @@ func (c *crashLoop) handleMessages(a *actor, crash func()) {
 		if a.ctx.Err() != nil { // a crashed process would run nothing
 			return nil, a.ctx.Err()
 		}
-		recordResult := a.run.mail.recordDelivery(a, m)
+		recordResult := a.run.messages.recordArrival(a, m)
 		if m.Type != crashingType {
 			sleep(ctx, a.between(c.handlerTime/2, c.handlerTime))
 			recordResult(ctx, ctx.Err())
@@ -134,7 +134,7 @@ func (c *crashLoop) handleMessages(a *actor, crash func()) {
 
 		time.Sleep(c.crashTime)
 		a.logf("crashes because of %s", m.Data)
-		a.run.mail.recordCrash(a, m, c.host.mailAttempts)
+		a.run.messages.recordCrash(a, m, c.host.mailAttempts)
 		if c.vanishes {
 			a.link.Cut()
 		} else {
@@ -162,7 +162,7 @@ func (c *crashLoop) checkSettled(a *actor) error {
 				return err
 			}
 			if d.Message.To == c.host.pid {
-				a.run.mail.checkDeadLetterOfCrashes(d, c.host.mailAttempts)
+				a.run.messages.checkDeadLetterOfCrashes(d, c.host.mailAttempts)
 			}
 		}
 		return nil
@@ -170,5 +170,5 @@ func (c *crashLoop) checkSettled(a *actor) error {
 	if err != nil {
 		return err
 	}
-	return a.run.mail.checkFinished(c.host.pid)
+	return a.run.messages.checkFinished(c.host.pid)
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
-	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
 )
@@ -102,7 +101,7 @@ func (a *actor) streamTo(to fabric.PID, data []byte) error {
 
 func (a *actor) awaitArrival(peer *process, data []byte) bool {
 	deadline := time.Now().Add(a.run.recoveryTimeout())
-	for backoff := time.Millisecond; !peer.hasReceived(string(data)); backoff = min(2*backoff, time.Second) {
+	for backoff := time.Millisecond; !peer.hasReceived(data); backoff = min(2*backoff, time.Second) {
 		if time.Now().After(deadline) {
 			return false
 		}
@@ -113,15 +112,11 @@ func (a *actor) awaitArrival(peer *process, data []byte) bool {
 
 // runClient exchanges messages between the actor's node and a short-lived one that is in no view.
 func (a *actor) runClient(cfg fabric.Config) error {
-	cfg.Cluster = clusterName
-	cfg.NATS = []nats.Option{nats.InProcessServer(a.run.server.Provider())}
-	node, err := fabric.Join(a.ctx, cfg)
+	client, err := a.joinClient(cfg)
 	if err != nil {
 		return err
 	}
-	defer node.Leave(a.ctx)
-	client := a.run.newActor(a.ctx, &process{name: string(cfg.PID), node: node}, "client", a.dice)
-	client.patient = true
+	defer client.endNode("Node.Leave", client.node.Leave)
 
 	if err := client.requestFrom(a.node.PID(), client.newLargeData()); err != nil {
 		return err
@@ -137,8 +132,20 @@ func (a *actor) runClient(cfg fabric.Config) error {
 		return nil // it receives only replies
 	}
 
-	if err := a.sendTo(cfg.PID, fabric.Reliable, a.newData()); err != nil {
+	answer := a.newData()
+	if err := a.sendTo(cfg.PID, fabric.Reliable, answer); err != nil {
 		return err
 	}
-	return client.call("Node.Receive of the answer", func(ctx context.Context) error { return errorOf(node.Receive(ctx)) })
+	return client.call("Node.Receive of the answer", func(ctx context.Context) error {
+		for {
+			m, err := client.node.Receive(ctx)
+			if err != nil {
+				return err
+			}
+			if bytes.Equal(m.Data, answer) { // a guest also gets Fast broadcasts
+				a.run.messages.recordArrival(client, m)
+				return nil
+			}
+		}
+	})
 }

@@ -1,7 +1,6 @@
 package random
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -33,11 +32,12 @@ func messaging() *feature {
 		},
 		setUp: lowerMaxPayload,
 		serve: func(a *actor) {
-			a.concurrently(handleInbox, handleService, readStreams, greetNewMembers, greetAllMembers, sendMail)
+			a.concurrently(handleInbox, handleService, readStreams, greetNewMembers, sendTraffic, sendMailBursts)
 		},
-		faults: []fault{{"slow handler", sendSlowMessage}},
+		faults:      messageFaults(),
+		firstFaults: disturbFreshMembers,
 		converged: func(actors []*actor) error {
-			return errors.Join(everyDurableMessageIsSettled(actors), everyGreetingArrives(actors))
+			return errors.Join(everyDurableMessageIsSettled(actors), actors[0].run.messages.checkLosses())
 		},
 		probe: exchangeMessages,
 	}
@@ -52,11 +52,12 @@ func (a *actor) newData() []byte {
 func (a *actor) echo(cb *callbacks) func(context.Context, *fabric.Message) ([]byte, error) {
 	return func(ctx context.Context, m *fabric.Message) ([]byte, error) {
 		defer cb.enter(a, "the handler")()
-		a.checkFirstArrival(m)
+		recordResult := a.run.messages.recordArrival(a, m)
 		if m.IsRequest() && a.failsRequests.Load() {
 			return nil, errCallback
 		}
-		recordResult := a.run.mail.recordDelivery(a, m)
+		a.awaitCatchUp(ctx)
+		a.forward(ctx, m)
 
 		work := a.behave
 		if m.Type == slowType {
@@ -64,26 +65,11 @@ func (a *actor) echo(cb *callbacks) func(context.Context, *fabric.Message) ([]by
 		}
 		err := work(ctx)
 		recordResult(ctx, err)
+		if m.IsRequest() && err == nil {
+			a.run.messages.recordReply(a, m)
+		}
 		return m.Data, err
 	}
-}
-
-func (a *actor) checkFirstArrival(m *fabric.Message) {
-	a.checkContent(m)
-	_, again := a.received.LoadOrStore(string(m.Data), true)
-	if m.Mode == fabric.Durable || m.Topic != "" {
-		return // the mail ledger checks redeliveries, and each handler of a topic gets a copy
-	}
-	if again {
-		failf("duplicate: %s gets the message %.60s again", a.label, m.Data)
-	}
-}
-
-func (a *actor) checkReply(request []byte, reply *fabric.Message, err error) error {
-	if err == nil && !bytes.Equal(reply.Data, request) {
-		failf("wrong reply: %s gets %.60q for the request %.60q", a.label, reply.Data, request)
-	}
-	return err
 }
 
 // handleMessages also sends, so that its handlers have work in every mix.
@@ -95,12 +81,35 @@ func handleMessages(a *actor) {
 }
 
 func handleInbox(a *actor) {
+	if !a.run.hasWorkers() && a.chance(80) {
+		handleInOrder(a)
+		return
+	}
+
 	workers := 1 + a.below(3)
 	if a.patient && a.run.hasFault("slow handler") {
 		workers += maxSlowMessages
 	}
 	err := a.callBlocking("Node.Handle", func(ctx context.Context, cb *callbacks) error {
 		return a.node.Handle(ctx, workers, a.echo(cb))
+	})
+	a.checkReturn("Node.Handle", err)
+}
+
+// handleInOrder handles one message at a time, apart from the slow ones.
+func handleInOrder(a *actor) {
+	a.receivesInOrder = true
+	key := func(m *fabric.Message) string {
+		if m.Type == slowType {
+			return ""
+		}
+		return "ordered"
+	}
+	err := a.callBlocking("Node.Handle", func(ctx context.Context, cb *callbacks) error {
+		if a.run.hasFault("slow handler") {
+			return a.node.HandleByKey(ctx, 1+maxSlowMessages, key, a.echo(cb))
+		}
+		return a.node.Handle(ctx, 1, a.echo(cb))
 	})
 	a.checkReturn("Node.Handle", err)
 }
@@ -121,7 +130,7 @@ func handleService(a *actor) {
 
 func request(a *actor) {
 	if a.chance(50) {
-		a.requestFrom(pick(a.dice, pids...), a.newData())
+		a.requestFrom(pick(a.dice, pids...), a.newDataFor(fabric.Fast))
 	} else {
 		a.anycast()
 	}
@@ -143,10 +152,10 @@ func (a *actor) anycast() error {
 }
 
 func send(a *actor) {
-	to := pick(a.dice, fabric.Everyone, pick(a.dice, pids...), pick(a.dice, pids...))
+	to := a.pickReceiver()
 	mode := pick(a.dice, fabric.Fast, fabric.Acked, fabric.Reliable, fabric.Durable)
 	for range 1 + a.below(3) {
-		a.sendTo(to, mode, a.newData())
+		a.sendTo(to, mode, a.newDataFor(mode))
 	}
 	if a.chance(30) {
 		a.call("Node.Flush", a.node.Flush)
@@ -155,9 +164,6 @@ func send(a *actor) {
 
 func (a *actor) sendTo(to fabric.PID, mode fabric.Mode, data []byte) error {
 	m := a.newMessage(to, mode, data)
-	if mode == fabric.Acked {
-		m.Ack = pick(a.dice, fabric.Accepted, fabric.Handled)
-	}
 	return a.call(fmt.Sprintf("Node.SendMsg %v to %s: %.60s", mode, to, m.Data), func(ctx context.Context) error {
 		return a.sendMessage(ctx, m)
 	})
@@ -180,8 +186,7 @@ func receive(a *actor) {
 		return
 	}
 
-	a.checkFirstArrival(m)
-	recordResult := a.run.mail.recordDelivery(a, m)
+	recordResult := a.run.messages.recordArrival(a, m)
 	a.pause()
 	if m.IsRequest() {
 		a.call("Message.Reply", func(ctx context.Context) error { return m.Reply(ctx, m.Data) })
@@ -276,7 +281,7 @@ func readStream(ctx context.Context, a *actor, in *fabric.InStream) {
 	if int64(len(data)) != in.Size {
 		failf("incomplete byte stream: %s has read %d of %d bytes without an error", a.label, len(data), in.Size)
 	}
-	a.received.Store(string(data), true)
+	a.received.Store(messageName(data), true)
 }
 
 func watchMembers(a *actor) {

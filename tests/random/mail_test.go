@@ -17,23 +17,14 @@ const (
 	burstSize = 22
 )
 
-// sendMail sends durable messages to every PID during the faults, whether it has a process or not.
-func sendMail(a *actor) {
-	send := func(to fabric.PID) func(*actor) {
-		return func(a *actor) {
-			ctx, cancel := context.WithTimeout(a.ctx, a.run.lease)
-			defer cancel()
-			m := a.newMessage(to, fabric.Durable, a.newData())
-			a.logf("mails %s to %s: %v", m.Data, to, a.sendMessage(ctx, m))
-		}
-	}
-
+// sendMailBursts sometimes sends so many durable messages at once that some share a record.
+func sendMailBursts(a *actor) {
 	for a.awaitNextUnit(a.ctx) {
-		count := 1
 		if a.chance(8) {
-			count = burstSize
+			to := pick(a.dice, pids...)
+			send := func(a *actor) { a.sendWithin(a.run.lease, a.newMessage(to, fabric.Durable, a.newData())) }
+			a.concurrently(slices.Repeat([]func(*actor){send}, burstSize)...)
 		}
-		a.concurrently(slices.Repeat([]func(*actor){send(pick(a.dice, pids...))}, count)...)
 	}
 }
 

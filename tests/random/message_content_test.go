@@ -1,7 +1,7 @@
 package random
 
 import (
-	"context"
+	"hash/crc32"
 	"maps"
 	"slices"
 
@@ -10,15 +10,40 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// A content is the type and the header with which a message must arrive.
+// A content is what must arrive unchanged.
 type content struct {
 	messageType string
 	header      nats.Header
+	size        int
+	checksum    uint32
 }
+
+func contentOf(m *fabric.Message) content {
+	return content{messageType: m.Type, header: withoutEmptyKeys(m.Header), size: len(m.Data), checksum: crc32.ChecksumIEEE(m.Data)}
+}
+
+func (c content) equal(other content) bool {
+	sameData := c.size == other.size && c.checksum == other.checksum
+	return sameData && c.messageType == other.messageType && maps.EqualFunc(c.header, other.header, slices.Equal)
+}
+
+// firstChosenID is above all IDs that a node assigns in a run.
+const firstChosenID = 1_000_000
 
 // newMessage returns a message that often has a type, and often a header.
 func (a *actor) newMessage(to fabric.PID, mode fabric.Mode, data []byte) *fabric.Message {
 	m := &fabric.Message{To: to, Mode: mode, Data: data, Type: pick(a.dice, "", "", "T", "ShopOrder2")}
+	if a.chance(10) || mode == fabric.Durable && a.chance(30) {
+		m.Type = pick(a.dice, forwardType, forwardType, forwardToAllType, forwardDurableType)
+	}
+	if mode == fabric.Acked {
+		m.Ack = pick(a.dice, fabric.Accepted, fabric.Handled)
+	}
+	// A report names a message by its ID, so the ledger must know that. Durable messages get no
+	// reports. Their nodes assign the IDs, so that those of different senders are often equal.
+	if mode != fabric.Durable {
+		m.ID = firstChosenID + a.run.chosenIDs.Add(1)
+	}
 	if a.chance(50) {
 		return m
 	}
@@ -37,30 +62,4 @@ func withoutEmptyKeys(h nats.Header) nats.Header {
 	h = maps.Clone(h)
 	maps.DeleteFunc(h, func(_ string, values []string) bool { return len(values) == 0 })
 	return h
-}
-
-// sendMessage calls Node.SendMsg, and records what the receiver and the ledger must know of m.
-func (a *actor) sendMessage(ctx context.Context, m *fabric.Message) error {
-	a.run.contents.Store(string(m.Data), content{messageType: m.Type, header: withoutEmptyKeys(m.Header)})
-
-	if m.Mode != fabric.Durable {
-		return a.node.SendMsg(ctx, m)
-	}
-	recordOutcome := a.run.mail.recordSend(a, m)
-	err := a.node.SendMsg(ctx, m)
-	recordOutcome(err)
-	return err
-}
-
-// checkContent fails if a message of sendMessage has changed on its way.
-func (a *actor) checkContent(m *fabric.Message) {
-	value, ok := a.run.contents.Load(string(m.Data))
-	if !ok {
-		return
-	}
-	want := value.(content)
-	if m.Type != want.messageType || !maps.EqualFunc(withoutEmptyKeys(m.Header), want.header, slices.Equal) {
-		failf("wrong message: %s gets %.60s with the type %q and the header %q, want %q and %q",
-			a.label, m.Data, m.Type, m.Header, want.messageType, want.header)
-	}
 }

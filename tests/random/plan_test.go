@@ -1,6 +1,7 @@
 package random
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -29,6 +30,8 @@ type feature struct {
 
 	// faults are those that only this feature has.
 	faults []fault
+	// firstFaults runs before the episodes of a plan without workers.
+	firstFaults func(*run, *dice)
 	// keys begin the bucket's keys at whose writes a fault may aim.
 	keys []string
 	// move asks that the work of p go to other processes, or come back.
@@ -90,7 +93,11 @@ type plan struct {
 
 	// falsifyStatus, if not nil, changes each snapshot. It is for planted bugs.
 	falsifyStatus func(*status.Fabric)
+	// plantedSend, if not nil, replaces Node.SendMsg. It is for planted bugs too.
+	plantedSend sendFunc
 }
+
+type sendFunc func(context.Context, *fabric.Node, *fabric.Message) error
 
 // newPlan returns a plan with workers, or one in which only the services run. Consecutive seeds
 // take turns, so that a short range has every kind of plan.

@@ -2,6 +2,7 @@ package random
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"sync"
 	"testing"
@@ -73,8 +74,10 @@ func plantedBugs() map[string]plantedBug {
 			m.join(cfg)
 		}, "work for a member that is not ready"},
 		"message that arrives twice": {func(a *actor) {
-			a.checkFirstArrival(&fabric.Message{})
-			a.checkFirstArrival(&fabric.Message{})
+			m := &fabric.Message{To: a.pid, Mode: fabric.Fast}
+			a.run.messages.recordSend(a, m)
+			a.run.messages.recordArrival(a, m)
+			a.run.messages.recordArrival(a, m)
 		}, "duplicate"},
 		"message that overtakes another": {func(a *actor) {
 			natstest.Check(a.run.t, a.run.stream.publishKey(a, 1))
@@ -101,6 +104,7 @@ type plantedFault struct {
 	feature       *feature
 	inject        func(*host, *actor) // may be nil
 	falsifyStatus func(*status.Fabric)
+	send          sendFunc
 	want          string
 }
 
@@ -128,45 +132,94 @@ func plantedFaults() map[string]plantedFault {
 			feature: locks(), inject: holdAcrossStoreLoss, want: "two holders of planted",
 		},
 		"lost Reliable message": {
-			feature: messaging(), want: "no progress of messaging",
-			inject: func(_ *host, a *actor) { a.received.Clear() },
+			feature: messaging(), want: "no progress of messaging: the reliable message planted",
+			inject: func(_ *host, a *actor) { a.pretendToSend(fabric.Reliable, "planted") },
+		},
+		"Reliable message that is reported without a cause": {
+			feature: messaging(), want: "no progress of messaging: the reliable message planted",
+			inject: func(_ *host, a *actor) {
+				m := a.pretendToSend(fabric.Reliable, "planted")
+				a.run.messages.recordReport(a.process, fabric.Undeliverable{To: m.To, ID: m.ID, Err: fabric.ErrUnreachable})
+			},
+		},
+		"sender that reports too few messages at its end": {
+			feature: messaging(), want: "no progress of messaging: the reliable message second",
+			inject: func(_ *host, a *actor) {
+				client := a.mustJoinPassively()
+				client.pretendToSend(fabric.Reliable, "first")
+				client.pretendToSend(fabric.Reliable, "second")
+				client.endNode("Node.Leave", client.node.Leave)
+				a.run.messages.recordReportAtEnd(client.process, 1)
+			},
+		},
+		"Reliable message that overtakes another": {
+			feature: messaging(), want: "wrong order",
+			inject: func(_ *host, a *actor) {
+				first := a.pretendToSend(fabric.Reliable, "first")
+				second := a.pretendToSend(fabric.Reliable, "second")
+				receiver := a.run.newChecker(a.run.hosts[0], a.dice)
+				receiver.receivesInOrder = true
+				a.run.messages.recordArrival(receiver, second)
+				a.run.messages.recordArrival(receiver, first)
+			},
+		},
+		"confirmation before the handler": {
+			feature: messaging(), want: "wrong confirmation",
+			inject: func(_ *host, a *actor) { a.pretendToSend(fabric.Acked, "planted") },
+		},
+		"lost reply": {
+			feature: messaging(), want: "lost reply",
+			inject: func(_ *host, a *actor) {
+				client := a.mustJoinPassively()
+				request := &fabric.Message{Data: []byte("planted")}
+				a.run.messages.recordReply(client, request)
+				time.Sleep(a.run.lease)
+				client.checkReply(request.Data, nil, context.DeadlineExceeded)
+			},
+		},
+		"broadcast that skips a reconnecting member": {
+			feature: messaging(), send: broadcastToView, inject: broadcastDuringReset,
+			want: "no progress of messaging: the reliable broadcast",
+		},
+		"forwarded message that counts as a duplicate of another": {
+			feature: messaging(), send: forwardWithChosenID, inject: sendEqualIDs,
+			want: "no progress of messaging: the durable message",
 		},
 		"lost durable message": {
 			feature: messaging(), want: "no progress of messaging: the durable message planted",
-			inject: func(_ *host, a *actor) {
-				a.run.mail.recordSend(a, &fabric.Message{To: "a", Data: []byte("planted")})(nil)
-			},
+			inject: func(_ *host, a *actor) { a.pretendToSend(fabric.Durable, "planted") },
 		},
 		"dead letter without a cause": {
 			feature: messaging(), want: "wrong dead letter: planted for planted has failed 0 times",
 			inject: func(_ *host, a *actor) {
 				m := &fabric.Message{To: "planted", Data: []byte("planted")}
-				a.run.mail.recordSend(a, m)(nil)
-				a.run.mail.checkDeadLetter(&fabric.DeadLetter{Message: m})
+				a.run.messages.recordSend(a, m)(nil)
+				a.run.messages.checkDeadLetter(&fabric.DeadLetter{Message: m})
 			},
 		},
 		"message that crashes too many processes": {
 			feature: messaging(), want: "crashing message: planted crashes 2 processes",
 			inject: func(_ *host, a *actor) {
 				m := &fabric.Message{To: a.pid, Data: []byte("planted")}
-				a.run.mail.recordSend(a, m)(nil)
-				a.run.mail.recordCrash(a, m, 1)
-				a.run.mail.recordCrash(a, m, 1)
+				a.run.messages.recordSend(a, m)(nil)
+				a.run.messages.recordCrash(a, m, 1)
+				a.run.messages.recordCrash(a, m, 1)
 			},
 		},
 		"dead letter beside a crashing message": {
 			feature: messaging(), want: "wrong dead letter: planted for planted has crashed no process",
 			inject: func(_ *host, a *actor) {
 				m := &fabric.Message{To: "planted", Data: []byte("planted")}
-				a.run.mail.recordSend(a, m)(nil)
-				a.run.mail.checkDeadLetterOfCrashes(&fabric.DeadLetter{Message: m}, isolatingAttempts)
+				a.run.messages.recordSend(a, m)(nil)
+				a.run.messages.checkDeadLetterOfCrashes(&fabric.DeadLetter{Message: m}, isolatingAttempts)
 			},
 		},
 		"header that is lost": {
 			feature: messaging(), want: "wrong message",
 			inject: func(_ *host, a *actor) {
-				a.run.contents.Store("planted", content{header: nats.Header{"Tenant": {"1"}}})
-				a.node.Send(a.ctx, a.pid, []byte("planted"))
+				m := &fabric.Message{To: a.pid, Mode: fabric.Fast, Header: nats.Header{"Tenant": {"1"}}, Data: []byte("planted")}
+				a.run.messages.recordSend(a, m)
+				a.node.Send(a.ctx, m.To, m.Data)
 			},
 		},
 		"requests that fail": {
@@ -222,6 +275,59 @@ func dropWrites(key string) func(*host, *actor) {
 	}
 }
 
+func (a *actor) mustJoinPassively() *actor {
+	return natstest.Must(a.joinClient(fabric.Config{PID: "client", Passive: true}))(a.run.t)
+}
+
+// pretendToSend records a message to the first host as accepted, without sending it.
+func (a *actor) pretendToSend(mode fabric.Mode, name string) *fabric.Message {
+	m := a.newMessage(pids[0], mode, []byte(name))
+	m.Ack = fabric.Handled
+	a.run.messages.recordSend(a, m)(nil)
+	return m
+}
+
+// broadcastToView sends a Reliable broadcast only to the members that the view shows at the moment.
+func broadcastToView(ctx context.Context, node *fabric.Node, m *fabric.Message) error {
+	isPassive := node.Incarnation() == 0
+	if m.To != fabric.Everyone || m.Mode != fabric.Reliable || isPassive {
+		return node.SendMsg(ctx, m)
+	}
+
+	var errs []error
+	for _, member := range node.View().Members {
+		if member.PID != node.PID() {
+			direct := *m
+			direct.To = member.PID
+			errs = append(errs, node.SendMsg(ctx, &direct))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func broadcastDuringReset(h *host, a *actor) {
+	sender := a.run.newChecker(h.pickOther(a.dice), a.dice)
+	a.link.Sever()
+	for range 12 {
+		sender.sendTo(fabric.Everyone, fabric.Reliable, sender.newData())
+		time.Sleep(100 * time.Millisecond)
+	}
+	a.link.Heal()
+}
+
+// sendEqualIDs lets the actor's process forward the first messages of two senders.
+func sendEqualIDs(_ *host, a *actor) {
+	for range 2 {
+		client := a.mustJoinPassively()
+		client.sendWithin(a.run.lease, &fabric.Message{To: a.pid, Mode: fabric.Durable, Type: forwardType, Data: client.newData()})
+	}
+}
+
+// forwardWithChosenID hides that m was received, so that only its ID tells it from other messages.
+func forwardWithChosenID(ctx context.Context, node *fabric.Node, m *fabric.Message) error {
+	return node.SendMsg(ctx, &fabric.Message{To: m.To, ID: m.ID, Mode: m.Mode, Ack: m.Ack, Type: m.Type, Header: m.Header, Data: m.Data})
+}
+
 // holdAcrossStoreLoss gives a resource a second holder, which joins when the members have recreated
 // the lost bucket.
 func holdAcrossStoreLoss(_ *host, a *actor) {
@@ -244,6 +350,7 @@ func plantedPlan(name string) plan {
 
 // planWithFault returns a plan in which the fault strikes once, when the services are running.
 func planWithFault(name string, planted plantedFault) plan {
+	planted.feature.firstFaults = nil // they could excuse the planted one
 	var once sync.Once
 	inject := func(h *host, a *actor) {
 		time.Sleep(2 * a.run.lease)
@@ -253,7 +360,7 @@ func planWithFault(name string, planted plantedFault) plan {
 	}
 	return plan{
 		features: []*feature{planted.feature}, faults: []fault{{name, inject}}, falsifyStatus: planted.falsifyStatus,
-		episodes: 1, stoppage: true, services: len(pids), names: 1, electionService: true,
+		episodes: 1, stoppage: true, services: len(pids), names: 1, electionService: true, plantedSend: planted.send,
 		lease: fabric.DefaultLease, tempo: time.Second, jobInterval: time.Second,
 		groupMode: balance.StrictIndex, groupPartitions: 6, consumerPartitioned: true,
 	}

@@ -14,7 +14,7 @@ import (
 func (r *run) mayOutlastItsCause(code status.Code) bool {
 	switch code {
 	case status.CodeDeadLetters:
-		return r.mail.hasDeadLetters() // the ledger has found a cause for each
+		return r.messages.hasDeadLetters() // the ledger has found a cause for each
 	case status.CodeConsumerSkipped:
 		return r.stream.hasSkipped()
 	case status.CodeLeaderFailing:
