@@ -34,7 +34,7 @@ type actor struct {
 	patient  bool
 	isWorker bool
 	nested   bool // it acts inside a callback
-	// receivesInOrder is set if it is the only reader of the inbox, and takes one message at a time.
+	// receivesInOrder is set if it alone reads the inbox, and takes one message at a time.
 	receivesInOrder bool
 }
 

@@ -23,16 +23,14 @@ type messageLedger struct {
 	latest      map[messageFlow]*messageEntry // of those that have arrived, the one that was sent last
 	replies     map[string]sentReply          // by the name of the request
 	processes   []*process                    // all that have joined
-	failedJoins map[fabric.PID]time.Time      // when a Join has last failed
 	deadLetters int                           // how many checkDeadLetter has accepted
 }
 
 func newMessageLedger() *messageLedger {
 	return &messageLedger{
-		byKey:       map[messageKey]*messageEntry{},
-		latest:      map[messageFlow]*messageEntry{},
-		replies:     map[string]sentReply{},
-		failedJoins: map[fabric.PID]time.Time{},
+		byKey:   map[messageKey]*messageEntry{},
+		latest:  map[messageFlow]*messageEntry{},
+		replies: map[string]sentReply{},
 	}
 }
 
@@ -70,7 +68,7 @@ type messageEntry struct {
 	// firstLater is the index of the first entry whose call began after this one's had returned.
 	firstLater int
 
-	// member is the receiver as the sender's view had last shown it before the call, if it ever had.
+	// member is the receiver as the sender's view had last shown it before the call, or zero.
 	member fabric.Member
 	// listedAtSend is set if that view showed member throughout the call, and listedLater if it has
 	// at any time since.
@@ -90,6 +88,8 @@ type messageAccount struct {
 	unnamedReports map[fabric.PID]int           // its reports without an ID, by receiver
 	stalledSenders []fabric.PID                 // whose incomplete large messages it has dropped
 	reportedAtEnd  int                          // how many messages in flight it has reported when it ended
+	droppedInJoin  int                          // how many messages its failed calls of Join have dropped
+	lastFailedJoin time.Time                    // when one of them has last done so
 }
 
 func (l *messageLedger) addProcess(p *process) {
@@ -142,11 +142,13 @@ func lists(view fabric.View, member fabric.Member) bool {
 	})
 }
 
-// recordSend records a message before it is sent, and returns the function that records the outcome.
+// recordSend records a message before it is sent, and returns the function that records the
+// outcome.
 func (l *messageLedger) recordSend(a *actor, m *fabric.Message) (recordOutcome func(error)) {
 	view := l.recordView(a.process)
 	entries := l.addEntries(a, m)
-	// A durable broadcast goes to the mailboxes that exist, and a lost store leaves none for a while.
+	// A durable broadcast goes to the mailboxes that exist, and a lost store leaves none for a
+	// while.
 	mayLackMailboxes := a.run.storeLosses.Load() > 0 || !a.run.started.Load()
 	if m.Mode == fabric.Fast || m.Mode == fabric.Durable && m.To == fabric.Everyone && mayLackMailboxes {
 		return func(error) {}
@@ -173,7 +175,8 @@ func (l *messageLedger) recordSend(a *actor, m *fabric.Message) (recordOutcome f
 	}
 }
 
-// addEntries returns an entry for each receiver. A message that is forwarded again keeps its entries.
+// addEntries returns an entry for each receiver. A message that is forwarded again keeps its
+// entries.
 func (l *messageLedger) addEntries(a *actor, m *fabric.Message) (entries []*messageEntry) {
 	receivers := []fabric.PID{m.To}
 	if m.To == fabric.Everyone {

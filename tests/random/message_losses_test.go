@@ -52,10 +52,12 @@ func (l *messageLedger) recordEnd(p *process, err error) {
 	}
 }
 
-func (l *messageLedger) recordFailedJoin(pid fabric.PID) {
+// recordFailedJoin records how many messages p has dropped because an attempt to join has failed.
+func (l *messageLedger) recordFailedJoin(p *process, count int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.failedJoins[pid] = time.Now()
+	p.account.droppedInJoin += count
+	p.account.lastFailedJoin = time.Now()
 }
 
 // recordStalledSender records that p has dropped a large message whose sender was silent.
@@ -68,6 +70,7 @@ func (l *messageLedger) recordStalledSender(p *process, from fabric.PID) {
 // These patterns match the losses that a node reports only in its log.
 var (
 	inFlightLine      = regexp.MustCompile(`msg="closing with sent messages.* messages=(\d+)`)
+	failedJoinLine    = regexp.MustCompile(`msg="Join has failed.* messages=(\d+)`)
 	stalledSenderLine = regexp.MustCompile(`msg="dropped an incomplete large message.* from=(\w+)`)
 )
 
@@ -81,6 +84,10 @@ func (w nodeLog) Write(line []byte) (int, error) {
 	if match := inFlightLine.FindSubmatch(line); match != nil {
 		count, _ := strconv.Atoi(string(match[1]))
 		w.ledger.recordReportAtEnd(w.process, count)
+	}
+	if match := failedJoinLine.FindSubmatch(line); match != nil {
+		count, _ := strconv.Atoi(string(match[1]))
+		w.ledger.recordFailedJoin(w.process, count)
 	}
 	if match := stalledSenderLine.FindSubmatch(line); match != nil {
 		w.ledger.recordStalledSender(w.process, fabric.PID(match[1]))
@@ -113,20 +120,14 @@ func (l *messageLedger) checkLosses() error {
 			continue
 		}
 
-		// A broadcast need not reach a member that is out of the sender's view, if that member loses
-		// its lease or the sender stops first.
+		// A member that is out of the sender's view may lose its lease, or the sender may stop
+		// first: "A broadcast reaches a member that reconnects".
 		stayedUnlisted := e.broadcast && !e.listedAtSend && !e.listedLater
 		if stayedUnlisted && (receiver == nil || e.from.isEnding()) {
 			continue
 		}
 
-		// A successor has an inbox while it waits for the PID. If its Join fails, it is a receiver
-		// that stops, but there is no node to say how many messages it had.
-		if receiver == nil && !l.failedJoins[e.to].Before(e.sent) {
-			continue
-		}
-
-		// A message that may be in several counts is charged to none, because a guess could be wrong.
+		// A message that may be in several counts is charged to none, as a guess could be wrong.
 		switch counts := l.lossCounts(e); len(counts) {
 		case 0:
 			return fmt.Errorf("%v is lost without a report", e)
@@ -164,8 +165,8 @@ func (l *messageLedger) mustArrive(e *messageEntry, receiver *process) bool {
 		return false
 	}
 
-	// A predecessor that returns alive answers the sender too: the exception to "A restarted process
-	// gets its messages".
+	// A predecessor that returns alive answers the sender too: the exception to "A restarted
+	// process gets its messages".
 	rivals := l.processesOf(e.to, func(p *process) bool { return p.returnsAlive.Load() && !slices.Contains(e.endedBefore, p) })
 	return len(rivals) == 0
 }
@@ -188,6 +189,11 @@ func (l *messageLedger) lossCounts(e *messageEntry) (counts []lossCount) {
 		if !slices.Contains(e.endedBefore, p) {
 			add(int(p.node.Stats().Received)-p.account.arrivals, "that "+p.name+" has left in its queues")
 		}
+	}
+
+	// A Join that fails loses its inbox too: "A restarted process gets its messages".
+	for _, p := range l.processesOf(e.to, func(p *process) bool { return !p.account.lastFailedJoin.Before(e.sent) }) {
+		add(p.account.droppedInJoin, "that "+p.name+" has dropped while it joined")
 	}
 	return counts
 }
