@@ -68,7 +68,7 @@ func open(ctx context.Context, cfg fabric.Config) (*cache, error) {
 
 	ready := make(chan struct{})
 	// With one worker, a reply has every write that arrived before its request.
-	c.tasks.Go(func() { _ = c.node.Handle(c.node.Context(), 1, c.handle) })
+	go func() { _ = c.node.Handle(context.WithoutCancel(ctx), 1, c.handle) }() // Drain ends it
 	c.tasks.Go(func() { c.followMembers(ready) })
 	select {
 	case <-ready:
@@ -78,10 +78,12 @@ func open(ctx context.Context, cfg fabric.Config) (*cache, error) {
 	}
 }
 
-// close waits until the other members have this process's writes, and leaves.
+// close waits until the others have this process's writes, and leaves, even if ctx has ended.
 func (c *cache) close(ctx context.Context) error {
 	defer c.tasks.Wait()
-	return c.node.Drain(ctx)
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
+	defer cancel()
+	return c.node.Drain(limited)
 }
 
 func (c *cache) get(key string) string {
@@ -160,8 +162,8 @@ func (c *cache) followMembers(ready chan<- struct{}) {
 		case change.Kind == fabric.Joined && pid != c.node.PID():
 			c.tasks.Go(func() { c.copyFrom(ctx, pid) })
 		case change.Kind == fabric.Joined, change.Kind == fabric.Left, change.Kind == fabric.Failed:
-			// Either this process was out of the view, and may have missed anybody's writes, or another
-			// one is gone, whose last writes may have reached only some members.
+			// Either this process was out of the view, and may have missed anybody's writes, or
+			// another one is gone, whose last writes may have reached only some members.
 			c.tasks.Go(func() { c.copyFromAll(ctx) })
 		}
 	}
