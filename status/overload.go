@@ -38,8 +38,8 @@ func (f *Fabric) checkOverload(bucket *jetstream.StreamInfo) {
 		"%d members have no lease: NATS is overloaded, and answers their renewals too late", waiting)
 }
 
-// countAwaitingRenewal returns how many of the members that have replied have no lease, only because
-// their renewal has no reply yet. After a restart of the server, they report another cause.
+// countAwaitingRenewal returns how many of the members that have replied have no lease, only
+// because their renewal has no reply yet. After a server's restart, they report another cause.
 func (f *Fabric) countAwaitingRenewal() (waiting, asked int) {
 	for _, m := range f.Members {
 		v := m.Vitals

@@ -237,7 +237,7 @@ func (f *stallFabric) consume(node *fabric.Node, i int) error {
 	return c.Handle(f.ctx, func(_ context.Context, m *consume.Message) error { return f.noteDone(m.Subject) })
 }
 
-// exchangeMail sends to the next node. It gives up on an attempt early, and retries with the same ID.
+// exchangeMail sends to the next node. It has a short timeout, and retries with the same ID.
 func (f *stallFabric) exchangeMail(node *fabric.Node, i int) error {
 	to := f.nodes[(i+1)%stallMembers].PID()
 	f.work.Go(func() {

@@ -186,7 +186,7 @@ func BenchmarkLockUncontended(b *testing.B) { compareWithEtcd(b, 1, 1, 0, oneNam
 func BenchmarkLockContended(b *testing.B) { compareWithEtcd(b, 50, 50, 0, oneName) }
 
 // BenchmarkLockNewNames has 64 goroutines of one process use each name once. It measures the
-// sustained rate: a record expires some time after its release, which costs the server a third sync.
+// sustained rate: a record expires some time after its release, which costs a third sync.
 func BenchmarkLockNewNames(b *testing.B) {
 	var last atomic.Int64
 	compareWithEtcd(b, 1, 64, 3*lockrecord.EmptyTTL, func() string { return fmt.Sprint("order-", last.Add(1)) })

@@ -9,7 +9,7 @@ const (
 	// syncProbes is from how many writes the sync time is estimated.
 	syncProbes = 5
 	// maxSyncShare limits the time that one renewal of each process takes to sync, as a fraction of
-	// the lease. Beyond it, the writes that restart the work after a stall can end the leases again.
+	// the lease. Beyond it, the writes that restart work after a stall can end the leases again.
 	maxSyncShare = 0.1
 
 	fixSlowDisk = "use longer leases (--ttl, Config.Lease), a faster disk or three servers"
