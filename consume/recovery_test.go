@@ -92,6 +92,39 @@ func TestBacklogInACrashLoop(t *testing.T) {
 	})
 }
 
+// With an output, a saved cursor stops at the last commit, so batches would not advance it.
+func TestCrashLoopWithAnOutputNamesItsCause(t *testing.T) {
+	natstest.Medium(t)
+	withFixture(t, func(t *testing.T, b *fixture) {
+		const crashing = 100
+		key := keysOfOnePartition(1)[0]
+		for range crashing + 10 {
+			b.send(key)
+		}
+		cfg, _ := b.billing("atomic")
+		for i := range 5 {
+			w := b.member(fmt.Sprint("m", i), cfg)
+			ctx, die := context.WithTimeout(t.Context(), time.Minute)
+			w.Handle(ctx, func(ctx context.Context, m *Message) error {
+				time.Sleep(time.Millisecond) // so a batch takes less time than a commit
+				if m.Sequence == crashing {
+					w.link.Sever()
+					die()
+				}
+				m.Publish("bills.of."+m.Key, nil)
+				return ctx.Err()
+			})
+			die()
+			w.node.Leave(natstest.Within(t, time.Second))
+		}
+
+		stuck := b.lag(&testMember{node: b.node("operator")}).Stuck
+		if len(stuck) != 1 || stuck[0].Sequence != crashing {
+			t.Errorf("ReadLag shows %+v, want the message %d", stuck, crashing)
+		}
+	})
+}
+
 // However many keys are stuck, they take at most a quarter of a bucket with a size limit. All are handled after the outage.
 func TestStuckKeysLeaveRoomInBucket(t *testing.T) {
 	natstest.Slow(t)
