@@ -265,7 +265,7 @@ func TestFinishSends(t *testing.T) {
 		link.Sever()
 		result := start(t, b, "c")
 		time.Sleep(time.Millisecond)
-		for _, mode := range []fabric.Mode{fabric.Acked, fabric.Reliable} {
+		for _, mode := range []fabric.Mode{fabric.Fast, fabric.Acked, fabric.Reliable} {
 			err := a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: mode})
 			time.Sleep(10 * time.Millisecond)
 			if err := errors.Join(err, a.Flush(t.Context())); !errors.Is(err, fabric.ErrInboxFull) {
