@@ -65,6 +65,7 @@ func TestPartitionsOfAConsumerThatHasLeft(t *testing.T) {
 		late := natstest.Must(bucket.GetLastMsgForSubject(t.Context(), "$KV.fab_shop_production.g.bills.a"))(t)
 		stop()
 
+		late.Header.Del(nats.MsgIdHdr) // the attempt on an earlier connection has had another ID
 		write := &nats.Msg{Subject: late.Subject, Header: late.Header, Data: late.Data}
 		natstest.Must(s.Connect().RequestMsg(write, time.Second))(t)
 
