@@ -60,6 +60,19 @@ func (h *Hold) timeLeft(grace time.Duration) time.Duration {
 	return validFor(h.lease) - grace - h.clock.Since(*h.sent.Load())
 }
 
+// hasDeadlineBetween reports whether, without a renewal, one of the hold's contexts ends between
+// earliest and latest from now.
+func (h *Hold) hasDeadlineBetween(earliest, latest time.Duration) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for grace := range h.timers {
+		if left := h.timeLeft(grace); earliest < left && left < latest {
+			return true
+		}
+	}
+	return false
+}
+
 // Context returns a context that ends grace before the hold ends. Its cause is why the hold ends.
 func (h *Hold) Context(grace time.Duration) context.Context {
 	h.mu.Lock()
