@@ -2,6 +2,7 @@ package status_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -37,6 +38,7 @@ func TestOverloadIsCritical(t *testing.T) {
 		c, cfg := newLeaders(t, s)
 		s.SlowDisk(natstest.BucketWrites, 425*time.Millisecond)
 
+		stalls := 0
 		for range 15 {
 			time.Sleep(2300 * time.Millisecond)
 			natstest.Eventually(t, "most leases to expire", func() bool { return c.countWithoutLease() >= 6 })
@@ -52,6 +54,14 @@ func TestOverloadIsCritical(t *testing.T) {
 					t.Fatalf("%q has the fix %q, want none beside that of the overload", p.Text, p.Fix)
 				}
 			}
+
+			hang := func(p status.Problem) bool { return p.Code == status.CodeNATSWritesHang }
+			if f.Stalled && slices.ContainsFunc(f.Problems, hang) {
+				stalls++
+			}
+		}
+		if stalls == 0 {
+			t.Error("an alert on stalled or on nats_writes_hang would never have fired")
 		}
 	})
 }
