@@ -129,3 +129,46 @@ func TestChangedIDOfAForwardedMessageIsChosen(t *testing.T) {
 		}
 	})
 }
+
+// The first sender retries with the same ID, and the relay changes each copy in another way.
+func TestRetriedMessageIsForwardedOnce(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, relay := join(t, s, "a"), join(t, s, "relay")
+		var stamp byte
+		go relay.Handle(t.Context(), 1, func(ctx context.Context, m *fabric.Message) ([]byte, error) {
+			stamp++
+			m.Data[0] = stamp
+			m.To = fabric.PID(m.Type)
+			m.Mode = fabric.Durable
+			return nil, relay.SendMsg(ctx, m)
+		})
+
+		for name, tt := range map[string]struct {
+			from    *fabric.Node
+			to      fabric.PID
+			size    int
+			request bool
+		}{
+			"small":     {from: a, to: "relay", size: 1},
+			"large":     {from: a, to: "relay", size: 300 << 10},
+			"broadcast": {from: a, to: fabric.Everyone, size: 1},
+			"own":       {from: relay, to: "relay", size: 1},
+			"request":   {from: a, to: "relay", size: 1, request: true},
+		} {
+			for _, size := range []int{tt.size, tt.size, tt.size + 1} { // the last is no retry
+				m := &fabric.Message{To: tt.to, ID: 900, Type: name, Data: make([]byte, size)}
+				if tt.request {
+					natstest.Must(tt.from.RequestMsg(t.Context(), m))(t)
+					continue
+				}
+				m.Mode = fabric.Acked
+				m.Ack = fabric.Handled
+				mustSendMsg(t, t.Context(), tt.from, m)
+			}
+			if got := waitingMail(t, relay, fabric.PID(name)); got != 2 {
+				t.Errorf("%s: %d messages are stored, want 2", name, got)
+			}
+		}
+	})
+}
