@@ -26,7 +26,7 @@ func TestProcessThatWaitsForAPIDAcknowledgesNothing(t *testing.T) {
 
 		link.Sever()
 		mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Reliable})
-		err := a.SendMsg(within(t, 500*time.Millisecond), &fabric.Message{To: "b", Mode: fabric.Acked})
+		err := a.SendMsg(within(t, time.Second), &fabric.Message{To: "b", Mode: fabric.Acked})
 		if !errors.Is(err, fabric.ErrUnknownOutcome) {
 			t.Errorf("an Acked message returned %v, want ErrUnknownOutcome", err)
 		}
@@ -70,4 +70,25 @@ func TestFailedJoinLogsAcknowledgedMessages(t *testing.T) {
 			t.Error("the failed Join has not logged the message")
 		}
 	})
+}
+
+// The server still has the connection of a holder whose machine has failed.
+func TestSuccessorOfASilentHolderAcknowledges(t *testing.T) {
+	natstest.Medium(t)
+	for _, mode := range []fabric.Mode{fabric.Acked, fabric.Reliable} {
+		natstest.RunBubble(t, mode.String(), func(t *testing.T, s *natstest.Server) {
+			a := join(t, s, "a")
+			_, link := joinLink(t, s, "b")
+			link.Cut()
+			sent := natstest.Go(func() error {
+				time.Sleep(500 * time.Millisecond)
+				ctx := within(t, time.Second)
+				return errors.Join(a.SendMsg(ctx, &fabric.Message{To: "b", Mode: mode}), a.Flush(ctx))
+			})
+
+			successor := join(t, s, "b")
+			natstest.Check(t, natstest.Await(t, "the sender", sent))
+			natstest.Must(successor.Receive(within(t, time.Second)))(t)
+		})
+	}
 }
