@@ -136,3 +136,43 @@ func TestSendToACrashedRemoteFailsAfterItsLease(t *testing.T) {
 		}
 	})
 }
+
+// One goroutine often sends to all remotes, so a wait would hold up the others.
+func TestSendDoesNotWaitForACrashedRemote(t *testing.T) {
+	natstest.Medium(t)
+	for _, size := range []int{1, 64 << 10} {
+		natstest.RunBubble(t, fmt.Sprint(size), func(t *testing.T, s *natstest.Server) {
+			node, link := joinOver(t, s.Link(), "1"), s.Link()
+			n := natstest.Must(cluster.New(node, cluster.Config{}))(t)
+			remote := joinOver(t, link, "2")
+			time.Sleep(3 * time.Second)
+			link.Sever()
+			time.Sleep(10 * time.Millisecond)
+			natstest.Check(t, n.Send("2", nil)) // the evidence
+			time.Sleep(500 * time.Millisecond)
+
+			began, accepted := time.Now(), 1
+			for range 300 { // more than a window
+				if err := n.Send("2", make([]byte, size)); err == nil {
+					accepted++
+				} else if !errors.Is(err, fabric.ErrUnreachable) {
+					t.Fatalf("Send returned %v, want ErrUnreachable", err)
+				}
+			}
+			if took := time.Since(began); took > 100*time.Millisecond {
+				t.Errorf("the calls took %v, want no wait", took)
+			}
+
+			// A large message does wait, because it may never fit into the window.
+			time.AfterFunc(100*time.Millisecond, link.Heal)
+			large := natstest.Go(func() error { return n.Send("2", make([]byte, 1<<20)) })
+			for range accepted {
+				natstest.Must(remote.Receive(natstest.Within(t, 5*time.Second)))(t)
+			}
+			natstest.Check(t, natstest.Await(t, "the large message", large))
+			if m := natstest.Must(remote.Receive(t.Context()))(t); len(m.Data) != 1<<20 {
+				t.Errorf("received %d bytes, want the large message", len(m.Data))
+			}
+		})
+	}
+}
