@@ -1,6 +1,7 @@
 package fabric_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -54,12 +55,13 @@ type absenceConfig struct {
 	passiveSender   bool
 	lateSender      bool // it joins during the absence
 	awayCoordinates bool
+	lease           time.Duration // by default 15 s
 }
 
 func startAbsence(t *testing.T, s *natstest.Server, cfg absenceConfig) *absence {
 	a := &absence{}
 	common := func(c *fabric.Config) {
-		c.Lease = 15 * time.Second
+		c.Lease = cmp.Or(cfg.lease, 15*time.Second)
 		c.Mode = fabric.Reliable
 	}
 	joinSender := sync.OnceFunc(func() {
@@ -283,4 +285,34 @@ func TestBroadcastsIgnoreACrashedMember(t *testing.T) {
 			t.Errorf("reported: %v, want nothing", got)
 		}
 	})
+}
+
+// Three broadcasts go ahead of a direct message, and their link fails.
+func TestEarlyBroadcastsAreReportedOnlyAtAReturn(t *testing.T) {
+	natstest.Medium(t)
+	for name, tt := range map[string]struct {
+		beforeDirect time.Duration
+		returns      bool
+		reported     []uint64
+	}{
+		"crash":         {reported: []uint64{4}},
+		"expired lease": {beforeDirect: 20 * time.Second, reported: []uint64{4}},
+		"late return":   {returns: true, reported: []uint64{4, 1, 2, 3}},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			a := startAbsence(t, s, absenceConfig{lease: 20 * time.Second})
+			a.broadcast(t, 3)
+			time.Sleep(tt.beforeDirect)
+			mustSend(t, t.Context(), a.sender, "away", nil)
+			time.Sleep(12 * time.Second) // a new link waits about 10 s
+			if tt.returns {
+				a.end(t)
+			}
+
+			time.Sleep(10 * time.Second)
+			if got := a.reported.get(); !slices.Equal(got, tt.reported) {
+				t.Errorf("reported: %v, want %v", got, tt.reported)
+			}
+		})
+	}
 }

@@ -40,12 +40,20 @@ func (e Entry) Message() (it wire.Item, ok bool) {
 	return it, ok
 }
 
+// A Failure is a broadcast that was sent early, and was not acknowledged.
+type Failure struct {
+	ID  uint64
+	Err error
+}
+
 // A Backlog is what the caller must send to one member, or report.
 type Backlog struct {
 	PID       string
 	Inc       uint64
 	Forgotten uint64 // the number of broadcasts whose IDs the log no longer has
+	Failures  []Failure
 	Entries   []Entry
+	Early     bool // the member has not returned yet
 }
 
 // An absentee is an incarnation that evidence has removed from the view.
@@ -59,6 +67,7 @@ type absentee struct {
 	overtaken  uint64
 	earlyBytes int     // counts toward maxEarlyBytes
 	skipped    []Entry // what SendEarly has passed over, because it can only be reported
+	failures   []Failure
 }
 
 // A Log has the broadcasts that absent members lack. A broadcast's position is the number of those
@@ -176,7 +185,7 @@ func (l *Log) SendEarly(pid string, now time.Time) Backlog {
 		return Backlog{}
 	}
 
-	early := Backlog{PID: pid, Inc: a.inc}
+	early := Backlog{PID: pid, Inc: a.inc, Early: true}
 	for _, e := range entries {
 		if e.frame == nil {
 			a.skipped = append(a.skipped, e) // a crashed member must cause no report
@@ -186,6 +195,13 @@ func (l *Log) SendEarly(pid string, now time.Time) Backlog {
 	}
 	a.next = l.end
 	return early
+}
+
+// RecordFailure keeps f for the backlog of an absent incarnation. It ignores any other.
+func (l *Log) RecordFailure(pid string, inc uint64, f Failure) {
+	if a := l.absent[pid]; a != nil && a.inc == inc {
+		a.failures = append(a.failures, f)
+	}
 }
 
 // Overtake records that a direct message to pid goes ahead of the broadcasts that pid lacks. They
@@ -199,7 +215,7 @@ func (l *Log) Overtake(pid string) {
 // backlogOf returns all that a lacks. It copies the entries, because Append changes those of l.
 func (l *Log) backlogOf(pid string, a *absentee) Backlog {
 	entries, forgotten := l.since(a.next)
-	b := Backlog{PID: pid, Inc: a.inc, Forgotten: forgotten, Entries: a.skipped}
+	b := Backlog{PID: pid, Inc: a.inc, Forgotten: forgotten, Failures: a.failures, Entries: a.skipped}
 	for i, e := range entries {
 		if position := a.next + forgotten + uint64(i); position < a.overtaken {
 			e.frame = nil

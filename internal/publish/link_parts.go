@@ -25,7 +25,7 @@ func (l *Link) Send(ctx context.Context, o *Outgoing) error {
 	if !l.pub.FitsOnePart(head + len(o.Data)) {
 		return l.sendParts(ctx, &it)
 	}
-	return l.send(ctx, &it, nil, 0)
+	return l.send(ctx, &it, sendOptions{earlyFor: o.EarlyFor})
 }
 
 // sendParts sends a large item in parts, or whole if the window allows a part of that size. It returns when
@@ -48,14 +48,14 @@ func (l *Link) sendParts(ctx context.Context, it *wire.Item) error {
 		head := int(wire.HeaderLen(part.Header))
 		size, err := l.partSize(ctx, it.Kind, head+len(rest), timeout)
 		if err == nil && first && size >= head+len(rest) {
-			return l.send(ctx, it, nil, timeout)
+			return l.send(ctx, it, sendOptions{timeout: timeout})
 		}
 		if err == nil {
 			part.Data = rest[:min(max(size-head, 0), len(rest))]
 			rest = rest[len(part.Data):]
 			part.More, part.HasCRC = len(rest) > 0, true
 			part.CRC = crc32.Update(part.CRC, wire.Castagnoli, part.Data)
-			err = l.send(ctx, &part, &borrowed, timeout)
+			err = l.send(ctx, &part, sendOptions{borrowed: &borrowed, timeout: timeout})
 		}
 		switch {
 		case err != nil && !first:
@@ -134,7 +134,7 @@ func (l *Link) abortParts(err error) error {
 // next message in parts has the same effect, and may get there first.
 func (l *Link) sendAbortPart() {
 	if l.acquireLarge(l.pub.ctx, 0) == nil {
-		_ = l.send(l.pub.ctx, &wire.Item{Kind: wire.KindPart}, nil, 0) // if the link has failed, there is nothing to abort
+		_ = l.send(l.pub.ctx, &wire.Item{Kind: wire.KindPart}, sendOptions{}) // if the link has failed, there is nothing to abort
 		<-l.largeSem
 	}
 }

@@ -94,7 +94,7 @@ func (l *Link) Write(ctx context.Context, it *wire.Item) error {
 			return err
 		}
 	}
-	return l.send(ctx, it, nil, 0)
+	return l.send(ctx, it, sendOptions{})
 }
 
 // awaitAdmission waits until the in-flight limit of the peer admits size bytes, or the link fails.
@@ -196,7 +196,7 @@ func (l *Link) Abandon() {
 		ctx, cancel := context.WithTimeout(l.pub.ctx, wire.LinkStallTimeout)
 		defer cancel()
 		// There is no caller to report errors to. If send fails because of an earlier abort, wait for that one.
-		_ = l.send(ctx, &wire.Item{Kind: wire.KindPart}, nil, 0)
+		_ = l.send(ctx, &wire.Item{Kind: wire.KindPart}, sendOptions{})
 		_ = l.AwaitAcked(ctx)
 	}) {
 		l.Fail(errdefs.ErrStreamAborted)
@@ -210,7 +210,7 @@ func (pub *Publisher) AbortStreams() {
 	cancel() // so that send does not wait
 	for _, l := range pub.Links() {
 		if l.IsStream() {
-			_ = l.send(ctx, &wire.Item{Kind: wire.KindPart}, nil, 0) // fails if the window is full or the stream has ended
+			_ = l.send(ctx, &wire.Item{Kind: wire.KindPart}, sendOptions{}) // fails if the window is full or the stream has ended
 		}
 	}
 }
