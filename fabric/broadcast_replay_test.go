@@ -236,6 +236,28 @@ func TestStalledReplayLetsLaterMessagesPass(t *testing.T) {
 	})
 }
 
+func TestSlowReplayHidesNoStallOfAnother(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const excess = 400
+		a := startAbsence(t, s, absenceConfig{}) // nothing reads the inbox of this member
+		slow, link := joinLink(t, s, "slow", smallInbox)
+		a.arrived.collect(t, slow, 40*time.Millisecond)
+		link.Sever()
+		time.Sleep(10 * time.Millisecond)
+		mustSendMsg(t, t.Context(), a.sender, &fabric.Message{To: "slow"})
+		time.Sleep(time.Second)
+
+		a.broadcast(t, window+excess)
+		link.Heal()
+		a.end(t)
+		time.Sleep(11 * time.Second)
+		if got := len(a.reported.get()); got != excess {
+			t.Errorf("%d broadcasts were reported, want %d", got, excess)
+		}
+	})
+}
+
 func TestDrainCountsAStalledReplay(t *testing.T) {
 	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
