@@ -7,8 +7,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/jsapi"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -83,4 +86,22 @@ func TestTimeoutTellsOverloadFromAFullDisk(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A replicated bucket refuses the probe while that of another doctor is being stored.
+func TestConcurrentProbeIsNoFinding(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		d := doctorOfFourMembers(t, s, fabric.DefaultLease, 0)
+		for code, want := range map[jetstream.ErrorCode]int{jsapi.GuardInFlight: 0, jsapi.TooManyRequests: 1} {
+			refusal := fmt.Appendf(nil, `{"error":{"code":400,"err_code":%d}}`, code)
+			stop := s.Intercept("$KV."+kv.Name("c", "test")+"."+probeKey, func([]byte) []byte { return refusal })
+			d.Found = nil
+			d.checkBucketWrites(t.Context())
+			stop()
+			if len(d.Found) != want {
+				t.Errorf("after the error %d, found %v, want %d findings", code, d.Found, want)
+			}
+		}
+	})
 }
