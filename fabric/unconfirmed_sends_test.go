@@ -302,6 +302,22 @@ func TestFinishSends(t *testing.T) {
 			}
 		})
 	}
+	natstest.RunBubble(t, "a waiting node fetches no durable messages", func(t *testing.T, s *natstest.Server) {
+		a, b := join(t, s, "a"), join(t, s, "b", mailbox)
+		_, link := joinLink(t, s, "c")
+		link.Sever()
+		result := start(t, b, "c")
+		time.Sleep(100 * time.Millisecond)
+		mustSendMail(t, a, "b", "order")
+		time.Sleep(time.Second)
+		link.Heal()
+		check(t, result, fabric.DefaultLease, 0)
+
+		leave(t, b)
+		if got := receiveMail(t, join(t, s, "b", mailbox)).Attempt(); got != 1 {
+			t.Errorf("the successor got attempt %d, want 1", got)
+		}
+	})
 	natstest.RunBubble(t, "the lease ends", func(t *testing.T, s *natstest.Server) {
 		a, link, _ := joinTwo(t, s)
 		link.Cut()
