@@ -92,3 +92,27 @@ func TestSuccessorOfASilentHolderAcknowledges(t *testing.T) {
 		})
 	}
 }
+
+// The second process reconnects, so it may have lost the holder's reply.
+func TestOwnReconnectMakesNoHolderSilent(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := join(t, s, "a")
+		_, holderLink := joinLink(t, s, "b")
+		holderLink.Cut()
+		link, ctx := s.Link(), within(t, 2500*time.Millisecond)
+		second := natstest.Go(func() error {
+			_, err := fabric.Join(ctx, fabric.Config{Cluster: "c", PID: "b", NATS: link.Options()})
+			return err
+		})
+		time.Sleep(500 * time.Millisecond)
+		link.Sever()
+		link.Heal()
+
+		time.Sleep(time.Second)
+		if a.SendMsg(within(t, 500*time.Millisecond), &fabric.Message{To: "b", Mode: fabric.Acked}) == nil {
+			t.Error("the second process has acknowledged a message")
+		}
+		_ = natstest.Await(t, "the second Join", second)
+	})
+}
