@@ -176,3 +176,35 @@ func TestSendDoesNotWaitForACrashedRemote(t *testing.T) {
 		})
 	}
 }
+
+// Logged broadcasts go ahead of a direct message, and can take the rest of the window.
+func TestSendBehindBroadcastsDoesNotWaitForACrashedRemote(t *testing.T) {
+	natstest.Medium(t)
+	for name, broadcasts := range map[string]int{"they fill it": 56, "they exceed it": 100} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			node, link := joinOver(t, s.Link(), "1"), s.Link()
+			n := natstest.Must(cluster.New(node, cluster.Config{}))(t)
+			joinOver(t, link, "2")
+			time.Sleep(3 * time.Second)
+			link.Sever()
+			time.Sleep(10 * time.Millisecond)
+			for range 200 { // a new link takes 256
+				natstest.Check(t, n.Send("2", nil))
+			}
+			time.Sleep(500 * time.Millisecond)
+			for range broadcasts {
+				n.Broadcast(nil)
+			}
+
+			began := time.Now()
+			for range 10 {
+				if err := n.Send("2", nil); !errors.Is(err, fabric.ErrUnreachable) {
+					t.Fatalf("Send returned %v, want ErrUnreachable", err)
+				}
+			}
+			if took := time.Since(began); took > 150*time.Millisecond {
+				t.Errorf("the calls took %v, want at most one short wait", took)
+			}
+		})
+	}
+}
