@@ -3,7 +3,6 @@ package kv_test
 import (
 	"fmt"
 	"maps"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -344,16 +343,24 @@ func TestWatchTakesTheNewestOnly(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, _ := opened(t, s)
 		m := watch(t, a, ">")
-		m.take()
+		<-m.w.Synced()
+		m.take() // the bucket's own record
+
 		rev := uint64(0)
 		for i := range 100 {
 			rev = put(t, a, "k", strconv.Itoa(i), rev)
 		}
 		time.Sleep(time.Second)
+
 		entries, synced := m.w.Take()
-		if i := slices.IndexFunc(entries, func(e kv.Entry) bool { return e.Key == "k" }); !synced || i < 0 ||
-			string(entries[i].Value) != "99" || entries[i].Rev != rev || len(entries) != 2 {
-			t.Errorf("Take = %v, %t, want the records b and k = 99", entries, synced)
+		if !synced {
+			t.Error("the watch is no longer synced")
+		}
+		if len(entries) != 1 {
+			t.Fatalf("Take = %v, want one entry", entries)
+		}
+		if e := entries[0]; e.Key != "k" || string(e.Value) != "99" || e.Rev != rev {
+			t.Errorf("Take has %s = %s at revision %d, want k = 99 at %d", e.Key, e.Value, e.Rev, rev)
 		}
 	})
 }
