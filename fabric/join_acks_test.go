@@ -53,6 +53,9 @@ func TestFailedJoinLogsAcknowledgedMessages(t *testing.T) {
 		logger := natstest.OnLog(func(r slog.Record) {
 			if r.Level == slog.LevelWarn && strings.Contains(r.Message, "messages that have arrived") {
 				warned.Store(true)
+				if a.SendMsg(within(t, time.Second), &fabric.Message{To: "b", Mode: fabric.Acked}) == nil {
+					t.Error("the successor has acknowledged a message after it counted them")
+				}
 			}
 		})
 		ctx := within(t, time.Second)

@@ -88,6 +88,32 @@ func TestTimeoutTellsOverloadFromAFullDisk(t *testing.T) {
 	}
 }
 
+func TestReplicatedBucketGetsNoAdviceToAddServers(t *testing.T) {
+	natstest.Medium(t)
+	for name, syncTime := range map[string]time.Duration{"slow disk": 200 * time.Millisecond, "overload": 900 * time.Millisecond} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			d := doctorOfFourMembers(t, s, fabric.DefaultLease, 0)
+			s.SlowDisk(natstest.BucketWrites, syncTime)
+			time.Sleep(2 * fabric.DefaultLease)
+
+			// A single server refuses more replicas, so its reply is replaced.
+			stop := s.Intercept("$JS.API.STREAM.INFO.KV_"+kv.Name("c", "test"), func([]byte) []byte {
+				return []byte(`{"config":{"num_replicas":3}}`)
+			})
+			_, _, err := d.bucket.Inspect(t.Context())
+			stop()
+			natstest.Check(t, err)
+
+			d.checkBucketWrites(t.Context())
+			for _, f := range d.Found {
+				if strings.Contains(f.Fix, fixSlowDisk) {
+					t.Errorf("the fix is %q, although the bucket has three replicas", f.Fix)
+				}
+			}
+		})
+	}
+}
+
 // A replicated bucket refuses the probe while that of another doctor is being stored.
 func TestConcurrentProbeIsNoFinding(t *testing.T) {
 	natstest.Medium(t)
