@@ -96,26 +96,46 @@ func TestSuccessorOfASilentHolderAcknowledges(t *testing.T) {
 	}
 }
 
-// The second process reconnects, so it may have lost the holder's reply.
-func TestOwnReconnectMakesNoHolderSilent(t *testing.T) {
+// A fault of its own connection may hide the holder's reply, so the second process asks again.
+func TestHolderIsAskedAgainAfterAnOwnFault(t *testing.T) {
 	natstest.Medium(t)
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a := join(t, s, "a")
-		_, holderLink := joinLink(t, s, "b")
-		holderLink.Cut()
-		link, ctx := s.Link(), within(t, 2500*time.Millisecond)
-		second := natstest.Go(func() error {
-			_, err := fabric.Join(ctx, fabric.Config{Cluster: "c", PID: "b", NATS: link.Options()})
-			return err
-		})
-		time.Sleep(500 * time.Millisecond)
-		link.Sever()
-		link.Heal()
+	for _, tt := range []struct {
+		name     string
+		fault    func(*natstest.Link)
+		duration time.Duration
+	}{
+		{name: "reconnect", fault: (*natstest.Link).Sever},
+		{name: "outage", fault: (*natstest.Link).Sever, duration: 3 * time.Second},
+		{name: "stall", fault: (*natstest.Link).Cut, duration: 1700 * time.Millisecond},
+	} {
+		for holder, responds := range map[string]bool{"live holder": true, "dead holder": false} {
+			natstest.RunBubble(t, tt.name+", "+holder, func(t *testing.T, s *natstest.Server) {
+				longLease := func(c *fabric.Config) { c.Lease = 15 * time.Second }
+				a := join(t, s, "a", longLease)
+				_, holderLink := joinLink(t, s, "b", longLease)
+				holderLink.Cut()
+				link, ctx := s.Link(), within(t, 10*time.Second)
+				second := natstest.Go(func() error {
+					_, err := fabric.Join(ctx, fabric.Config{Cluster: "c", PID: "b", NATS: link.Options()})
+					return err
+				})
 
-		time.Sleep(time.Second)
-		if a.SendMsg(within(t, 500*time.Millisecond), &fabric.Message{To: "b", Mode: fabric.Acked}) == nil {
-			t.Error("the second process has acknowledged a message")
+				time.Sleep(500 * time.Millisecond)
+				tt.fault(link)
+				if responds {
+					holderLink.Heal()
+				}
+				time.Sleep(tt.duration + 10*time.Millisecond)
+				link.Heal()
+				time.Sleep(2500 * time.Millisecond)
+
+				holderLink.Cut() // so that only the second process can acknowledge
+				err := a.SendMsg(within(t, time.Second), &fabric.Message{To: "b", Mode: fabric.Acked})
+				if acknowledged := err == nil; acknowledged == responds {
+					t.Errorf("SendMsg returned %v, want an acknowledgement: %t", err, !responds)
+				}
+				_ = natstest.Await(t, "the second Join", second)
+			})
 		}
-		_ = natstest.Await(t, "the second Join", second)
-	})
+	}
 }
