@@ -208,3 +208,34 @@ func TestSendBehindBroadcastsDoesNotWaitForACrashedRemote(t *testing.T) {
 		})
 	}
 }
+
+// A broadcast waits for room, although the small messages behind it would fit.
+func TestSendBehindABlockedBroadcastWaitsOnce(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		node, link := joinOver(t, s.Link(), "1"), s.Link()
+		n := natstest.Must(cluster.New(node, cluster.Config{}))(t)
+		joinOver(t, link, "2")
+		time.Sleep(3 * time.Second)
+		link.Sever()
+		time.Sleep(10 * time.Millisecond)
+		natstest.Check(t, n.Send("2", nil))
+		time.Sleep(500 * time.Millisecond)
+
+		data := make([]byte, 30_000)
+		for full := false; !full; {
+			full = n.Send("2", data) != nil
+		}
+
+		began := time.Now()
+		for range 10 {
+			n.Broadcast(data)
+			if err := n.Send("2", nil); !errors.Is(err, fabric.ErrUnreachable) {
+				t.Fatalf("Send returned %v, want ErrUnreachable", err)
+			}
+		}
+		if took := time.Since(began); took > 150*time.Millisecond {
+			t.Errorf("the calls took %v, want at most one short wait", took)
+		}
+	})
+}
