@@ -115,19 +115,28 @@ func TestReplicatedBucketGetsNoAdviceToAddServers(t *testing.T) {
 }
 
 // A replicated bucket refuses the probe while that of another doctor is being stored.
-func TestConcurrentProbeIsNoFinding(t *testing.T) {
+func TestProbeBehindAnotherProbe(t *testing.T) {
 	natstest.Medium(t)
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		d := doctorOfFourMembers(t, s, fabric.DefaultLease, 0)
-		for code, want := range map[jetstream.ErrorCode]int{jsapi.GuardInFlight: 0, jsapi.TooManyRequests: 1} {
-			refusal := fmt.Appendf(nil, `{"error":{"code":400,"err_code":%d}}`, code)
+	for _, tt := range []struct {
+		name     string
+		code     jetstream.ErrorCode
+		duration time.Duration
+		want     Severity
+	}{
+		{name: "it is stored", code: jsapi.GuardInFlight, duration: time.Second, want: healthy},
+		{name: "it is stuck", code: jsapi.GuardInFlight, duration: time.Minute, want: Critical},
+		{name: "an overload is not retried", code: jsapi.TooManyRequests, duration: time.Second, want: Critical},
+	} {
+		natstest.RunBubble(t, tt.name, func(t *testing.T, s *natstest.Server) {
+			d := doctorOfFourMembers(t, s, fabric.DefaultLease, 0)
+			refusal := fmt.Appendf(nil, `{"error":{"code":400,"err_code":%d}}`, tt.code)
 			stop := s.Intercept("$KV."+kv.Name("c", "test")+"."+probeKey, func([]byte) []byte { return refusal })
-			d.Found = nil
+			defer time.AfterFunc(tt.duration, stop).Stop()
+
 			d.checkBucketWrites(t.Context())
-			stop()
-			if len(d.Found) != want {
-				t.Errorf("after the error %d, found %v, want %d findings", code, d.Found, want)
+			if got := d.Found.worst(); got != tt.want {
+				t.Errorf("the severity of %v is %v, want %v", d.Found, got, tt.want)
 			}
-		}
-	})
+		})
+	}
 }
