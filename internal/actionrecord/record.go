@@ -82,7 +82,7 @@ func Store(ctx context.Context, s *lease.Session, r Record) error {
 	r.PID = s.PID()
 
 	// Only a refused write is retried, because a repeated record would be a second event.
-	refused := func(err error) bool { return errors.Is(err, kv.ErrRefused) }
+	refused := func(err error) bool { return errors.Is(err, kv.ErrRefused) || kv.IsGuardInFlight(err) }
 	err := pause.Retry(ctx, refused, func() error {
 		last, err := s.Bucket().Get(ctx, bucketkey.Action)
 		if err == nil {

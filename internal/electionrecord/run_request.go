@@ -26,7 +26,7 @@ func ParseStartRequest(request []byte) (lastBegan time.Time, err error) {
 func CancelRequest(token uint64) []byte { return fmt.Appendf(nil, "cancel %d", token) }
 
 // StoreRunRequest stores a request to start or cancel a run. It does not need a claim or a lease. The error wraps
-// kv.ErrRefused if another process stored a request at the same time.
+// kv.ErrRefused or kv.ErrBusy if another process stored a request at the same time.
 //
 // The request itself travels as a signal. Every candidate may send every signal, because NATS permissions cannot match
 // part of a subject token. But only a user with the permissions of the election can write this key, so the record
