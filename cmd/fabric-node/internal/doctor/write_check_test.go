@@ -140,3 +140,28 @@ func TestProbeBehindAnotherProbe(t *testing.T) {
 		})
 	}
 }
+
+// If each of many doctors stored a probe of its own, the last would time out on slow replicas.
+func TestAnotherDoctorsStoredProbeEndsTheCheck(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		d := doctorOfFourMembers(t, s, fabric.DefaultLease, 0)
+		refusal := fmt.Appendf(nil, `{"error":{"code":400,"err_code":%d}}`, jsapi.GuardInFlight)
+		stop := s.Intercept("$KV."+kv.Name("c", "test")+"."+probeKey, func([]byte) []byte { return refusal })
+		checked := natstest.Go(func() Severity {
+			d.checkBucketWrites(t.Context())
+			return d.Found.worst()
+		})
+
+		time.Sleep(time.Millisecond) // the first attempt has failed, and the second is not due
+		stop()
+		other := natstest.Must(d.bucket.Put(t.Context(), kv.Write{Key: probeKey, Value: []byte("{}")}))(t)
+
+		if got := natstest.Await(t, "the check", checked); got != healthy {
+			t.Errorf("the severity of %v is %v, want %v", d.Found, got, healthy)
+		}
+		if got := natstest.Must(d.bucket.Get(t.Context(), probeKey))(t).Rev; got != other {
+			t.Errorf("the probe has revision %d, want the other doctor's %d", got, other)
+		}
+	})
+}
