@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"strconv"
 	"testing"
 	"time"
 
@@ -74,4 +75,27 @@ func TestWebhooks(t *testing.T) {
 	must(err)
 	_, err = dead.GetLastMsgForSubject(ctx, "dead.hooks.ada")
 	must(err)
+}
+
+// A redirected event counts as delivered only if it has arrived at the new address.
+func TestRedirect(t *testing.T) {
+	for status, delivers := range map[int]bool{301: false, 302: false, 303: false, 307: true, 308: true} {
+		t.Run(strconv.Itoa(status), func(t *testing.T) {
+			var arrived []byte
+			mux := http.NewServeMux()
+			mux.Handle("/old", http.RedirectHandler("/new", status))
+			mux.HandleFunc("/new", func(_ http.ResponseWriter, r *http.Request) { arrived, _ = io.ReadAll(r.Body) })
+			endpoint := httptest.NewServer(mux)
+
+			err := post(t.Context(), endpoint.URL+"/old", &consume.Message{Data: []byte("paid")})
+			endpoint.Close() // waits for the handler
+
+			if got := string(arrived) == "paid"; got != delivers {
+				t.Errorf("the event has arrived: %v, want %v", got, delivers)
+			}
+			if (err == nil) != delivers {
+				t.Errorf("post = %v, want success: %v", err, delivers)
+			}
+		})
+	}
 }
