@@ -132,6 +132,23 @@ func TestLifeOfAnOrder(t *testing.T) {
 	})
 }
 
+func TestInitKeepsAnEditedStream(t *testing.T) {
+	runShopTest(t, func(t *testing.T, shop *testShop) {
+		edited := paymentStream
+		edited.MaxAge *= 3
+		stream, err := shop.js.UpdateStream(t.Context(), edited)
+		check(t, err)
+
+		check(t, createPaymentStream(t.Context(), shop.fabric.Config("init-again")))
+
+		info, err := stream.Info(t.Context())
+		check(t, err)
+		if got := info.Config.MaxAge; got != edited.MaxAge {
+			t.Errorf("MaxAge = %v, want %v", got, edited.MaxAge)
+		}
+	})
+}
+
 func TestSweepExpiresUnpaidOrders(t *testing.T) {
 	runShopTest(t, func(t *testing.T, shop *testShop) {
 		a, b := shop.startReplica("a"), shop.startReplica("b")

@@ -56,7 +56,7 @@ func (s *service) applyPayment(ctx context.Context, m *consume.Message) error {
 	return err
 }
 
-// createPaymentStream creates the stream, unless it exists with the same settings.
+// createPaymentStream creates the stream, unless it exists. An operator may have edited it since.
 func createPaymentStream(ctx context.Context, cfg fabric.Config) error {
 	cfg.Passive = true // connect without becoming a member
 	node, err := fabric.Join(ctx, cfg)
@@ -69,7 +69,9 @@ func createPaymentStream(ctx context.Context, cfg fabric.Config) error {
 		return err
 	}
 	defer js.Conn().Close()
-	if _, err := js.CreateStream(ctx, paymentStream); err != nil {
+
+	_, err = js.CreateStream(ctx, paymentStream)
+	if err != nil && !errors.Is(err, jetstream.ErrStreamNameAlreadyInUse) {
 		return fmt.Errorf("create the stream %s: %w", paymentStream.Name, err)
 	}
 	return nil

@@ -25,6 +25,12 @@ CREATE INDEX IF NOT EXISTS open_orders ON orders (pay_by) WHERE state = 'open'`
 // columns are the fields of an order, in their order.
 const columns = "id, state, items, payments, pay_by"
 
+// claimSQL claims and reads an order. From then on, the writes of all earlier holders are refused.
+const claimSQL = "UPDATE orders SET token = $1 WHERE id = $2 AND token <= $1 RETURNING " + columns
+
+// writeSQL writes an order, unless a later holder has claimed it.
+const writeSQL = "UPDATE orders SET state = $3, items = $4, payments = $5 WHERE id = $2 AND token = $1"
+
 // postgres implements store. Each statement is committed at once, so a replica that is paused holds no row lock.
 type postgres struct{ pool *pgxpool.Pool }
 
@@ -68,7 +74,7 @@ func (p *postgres) read(ctx context.Context, id int64) (order, error) {
 // claim stores the token in the same statement that reads the order. With a plain SELECT, the previous holder's late
 // write could arrive between this holder's read and write, and would be accepted and then overwritten.
 func (p *postgres) claim(ctx context.Context, id int64, token uint64) (order, error) {
-	o, err := p.queryOrder(ctx, "UPDATE orders SET token = $1 WHERE id = $2 AND token <= $1 RETURNING "+columns, token, id)
+	o, err := p.queryOrder(ctx, claimSQL, token, id)
 	if !errors.Is(err, errNotFound) {
 		return o, err
 	}
@@ -79,8 +85,7 @@ func (p *postgres) claim(ctx context.Context, id int64, token uint64) (order, er
 }
 
 func (p *postgres) write(ctx context.Context, o order, token uint64) error {
-	result, err := p.pool.Exec(ctx, "UPDATE orders SET state = $3, items = $4, payments = $5 WHERE id = $2 AND token = $1",
-		token, o.ID, o.State, o.Items, o.Payments)
+	result, err := p.pool.Exec(ctx, writeSQL, token, o.ID, o.State, o.Items, o.Payments)
 	if err == nil && result.RowsAffected() == 0 {
 		return errFenced
 	}
