@@ -14,10 +14,14 @@ import (
 
 var reminderStream = jetstream.StreamConfig{
 	Name: "REMINDERS", Subjects: []string{"later.*", "due.*"}, AllowMsgSchedules: true,
+	MaxAge: 90 * 24 * time.Hour, Replicas: 1, // use 3 with a NATS cluster
 }
 var reminderGroup = consume.Config{Stream: "REMINDERS", Group: "remind", Subjects: []string{"due.*"}}
 
 func remindAt(ctx context.Context, js jetstream.JetStream, id string, at time.Time, data []byte) error {
+	if time.Until(at) > reminderStream.MaxAge/2 { // the other half allows for an outage
+		return errors.New("the reminder could expire before it is delivered")
+	}
 	_, err := js.Publish(ctx, "later."+id, data, jetstream.WithScheduleAt(at), jetstream.WithScheduleTarget("due."+id))
 	return err
 }
@@ -32,6 +36,9 @@ func TestRemindAt(t *testing.T) {
 		at := time.Now().Add(20 * time.Second)
 		check(t, remindAt(t.Context(), js, "order-7", at.Add(-10*time.Second), []byte("replaced")))
 		check(t, remindAt(t.Context(), js, "order-7", at, []byte("please pay")))
+		if err := remindAt(t.Context(), js, "order-7", at.Add(reminderStream.MaxAge), nil); err == nil {
+			t.Error("remindAt beyond the stream's age limit = nil, want an error")
+		}
 		f.RestartServer()
 
 		c, err := consume.Join(t.Context(), f.Join("worker"), reminderGroup)

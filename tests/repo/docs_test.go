@@ -31,18 +31,19 @@ func TestReadmeProgram(t *testing.T) {
 	}
 }
 
-// TestExcerpts checks that quoted code is that of its example, apart from the indentation, and that the service guide has
-// no other code.
+// TestExcerpts checks that quoted code is that of its example, apart from the indentation, and
+// that some guides have no other code.
 func TestExcerpts(t *testing.T) {
-	const guide = "docs/service.md"
+	// The language that each of these guides may show only in excerpts.
+	onlyQuoted := map[string]string{"docs/service.md": "go", "docs/streams.md": "go", "docs/fencing.md": "sql"}
 	indentation := regexp.MustCompile(`(?m)^\t+`)
 	checked := 0
 	for _, document := range checkout.Documents(t) {
 		for _, b := range checkout.Blocks(checkout.Read(t, document)) {
 			path, lines := b.Excerpt()
 			if path == "" {
-				if document == guide && b.Lang == "go" {
-					t.Errorf("%s has code that names no file of an example:\n%s", guide, b.Text)
+				if lang, ok := onlyQuoted[document]; ok && b.Lang == lang {
+					t.Errorf("%s has code that names no file of an example:\n%s", document, b.Text)
 				}
 				continue
 			}
@@ -53,7 +54,30 @@ func TestExcerpts(t *testing.T) {
 		}
 	}
 	if checked == 0 {
-		t.Errorf("%s quotes no example", guide)
+		t.Error("no document quotes an example")
+	}
+}
+
+// TestStreamCommandsHaveTheAdvisedFlags checks the commands that readers copy, including the
+// examples of the help. Without its flag, each works at first and does harm later.
+func TestStreamCommandsHaveTheAdvisedFlags(t *testing.T) {
+	rules := []struct {
+		command    *regexp.Regexp
+		flag, harm string
+	}{
+		{regexp.MustCompile(`fabric-node consume [^[\n]* -- .*`), "--group", "two programs would divide the messages"},
+		{regexp.MustCompile(`nats stream add .*`), "--max-age", "the stream would fill the server"},
+	}
+	for _, document := range checkout.Documents(t) {
+		for _, b := range checkout.Blocks(checkout.Read(t, document)) {
+			for _, rule := range rules {
+				for _, line := range rule.command.FindAllString(b.Text, -1) {
+					if !strings.Contains(line, rule.flag) {
+						t.Errorf("%s has %q, want %s: %s", document, line, rule.flag, rule.harm)
+					}
+				}
+			}
+		}
 	}
 }
 

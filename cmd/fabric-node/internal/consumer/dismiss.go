@@ -28,7 +28,7 @@ the group no longer lists, and the warning about an interrupted consumer reset.
 
 While a group has no members, the warning about messages that its stream has deleted in
 that time remains. Start a member first, or delete the group.`,
-		Example: `  fabric-node consumer dismiss -k shop ORDERS`,
+		Example: `  fabric-node consumer dismiss -k shop billing`,
 		Args:    cli.Exactly(1, 1, "GROUP"),
 		RunE: a.OneShot(func(ctx context.Context, args []string) error {
 			return withConsumer(ctx, a, args[0], func(ctx context.Context, node *fabric.Node, g consume.GroupInfo) error {
