@@ -36,7 +36,10 @@ func newRun(a *cli.App) *cobra.Command {
 		Short: "Join the fabric as a member and print its events",
 		Long: `Join the fabric as a member, and print its events: messages, changes of leader, indices and
 the state of the connection. The member leaves gracefully on SIGINT or SIGTERM, or when
-stdout is closed. A second signal stops the process at once.`,
+stdout is closed. A second signal stops the process at once.
+
+With --mailbox, a durable message is deleted once its event is written, even if the reader
+of a pipe never reads that event. If the write fails, the message stays in the mailbox.`,
 		Example: `  fabric-node run -k shop -i web-1 --print
   fabric-node run -k shop -n 4 --elect billing -o ndjson
   fabric-node run -k shop -i web-1 --mailbox
