@@ -61,7 +61,7 @@ func newContractCell(t *testing.T, server *natstest.Server, w wrapper, row int) 
 		js := jetStreamAt(t, url)
 		natstest.Must(js.CreateStream(t.Context(), jetstream.StreamConfig{Name: c.fabric, Subjects: []string{c.fabric + ".>"}}))(t)
 		for range 2 {
-			natstest.Must(js.Publish(t.Context(), c.fabric+".key", nil))(t)
+			natstest.Must(js.Publish(t.Context(), c.fabric+".key", []byte("hello")))(t)
 		}
 	}
 	return c
@@ -69,6 +69,13 @@ func newContractCell(t *testing.T, server *natstest.Server, w wrapper, row int) 
 
 func (c *contractCell) touch(name string) {
 	natstest.Check(c.t, os.WriteFile(filepath.Join(c.dir, name), nil, 0o600))
+}
+
+// openInput opens a file that contains "hello", as the messages of the cell's stream do.
+func (c *contractCell) openInput() *os.File {
+	file := natstest.Must(os.Open(tempFile(c.t, "input", "hello")))(c.t)
+	c.t.Cleanup(func() { file.Close() })
+	return file
 }
 
 // writeCommand replaces the user's command.

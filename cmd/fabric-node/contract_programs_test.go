@@ -106,9 +106,20 @@ func (c *contractCell) useManualScript(serve string) {
 }
 
 func (c *contractCell) checkManualScriptIsResumed() {
-	c.useManualScript(`trap 'sleep 0.2; echo stopped >>events; exit 0' TERM; echo started >>events; while :; do sleep 0.2; done`)
-	a := c.prepare("a", workIdles, "--grace", "3s").start()
+	c.useManualScript(`trap 'sleep 0.2; echo stopped >>events; exit 0' TERM; head -n 1 >input; echo started >>events; while :; do sleep 0.2; done`)
+	a := c.prepare("a", workIdles, "--grace", "3s")
+	a.Stdin = c.openInput()
+	a.start()
 	c.await("started")
+
+	input := string(natstest.Must(os.ReadFile(filepath.Join(c.dir, "input")))(c.t))
+	switch {
+	case c.hasProtocol:
+		contains(c.t, "the input of the script's program", input, `"type":`)
+	case c.takesStdin, c.name == "consume":
+		contains(c.t, "the input of the script's program", input, "hello")
+	}
+
 	a.stop()
 	if got, want := c.events(), "started\nstopped\nflushed\n"; got != want {
 		c.t.Errorf("the script did %q, want %q", got, want)

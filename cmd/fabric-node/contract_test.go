@@ -5,7 +5,7 @@ package main
 import (
 	"fmt"
 	"net/http"
-	"os"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -33,6 +33,7 @@ type wrapper struct {
 	isService     bool // its command runs until it is stopped
 	startsAtOnce  bool // it does not wait for a turn before it starts its command
 	isJob         bool // its runs are recorded
+	isManual      bool // no host takes over from it, so it has only the rows of inputSituations
 	runsOnce      bool // no host runs the command again after it has ended
 	exitsWithWork bool // the wrapper exits with the command's code
 	takesStdin    bool
@@ -57,6 +58,10 @@ var wrappers = []wrapper{
 	{
 		name: "cron", args: "cron --label work @every_3s work", standby: "WAITING", standbyQuery: "election show work", move: "job cancel work",
 		failureCode: "job_failed", isJob: true, servesHTTP: true, sharesPID: true,
+	},
+	{
+		name: "jobrun", args: "job run work --label work",
+		isJob: true, isManual: true, exitsWithWork: true, takesStdin: true,
 	},
 	{
 		name: "lock", args: "lock work", standby: "waiting for the lock",
@@ -87,6 +92,8 @@ type situation struct {
 func onLinux(wrapper) bool { return canFindStrays }
 
 func canMove(w wrapper) bool { return w.move != "" }
+
+func takesStdin(w wrapper) bool { return w.takesStdin }
 
 // The slowest situations come first.
 var situations = []situation{
@@ -166,22 +173,6 @@ var situations = []situation{
 	{"Ctrl-Z", nil, (*contractCell).checkSuspensionIsRefused},
 	{"script of the manual is stopped", nil, (*contractCell).checkManualScriptIsResumed},
 	{"script of the manual fails", func(w wrapper) bool { return w.exitsWithWork }, (*contractCell).checkManualScriptFails},
-	{"file on stdin", func(w wrapper) bool { return w.takesStdin }, func(c *contractCell) {
-		a := c.prepare("a", workReadsInput)
-		file := natstest.Must(os.Open(tempFile(c.t, "input", "hello")))(c.t)
-		defer file.Close()
-		a.Stdin = file
-		a.start().exits(exit.OK)
-		if c.await(`input "hello"`); must(file.Seek(0, 1)) != 0 {
-			c.t.Error("the caller's offset has moved")
-		}
-	}},
-	{"data in an ignored pipe", func(w wrapper) bool { return w.takesStdin }, func(c *contractCell) {
-		a := c.prepare("a", workReadsInput)
-		a.Stdin = strings.NewReader("hello")
-		a.start().prints("use --stdin")
-		c.await(`input ""`)
-	}},
 	{"cannot start at start-up", nil, func(c *contractCell) {
 		a := c.prepare("a", workIdles)
 		c.writeCommand("#!/no/such/interpreter\n")
@@ -251,6 +242,32 @@ var situations = []situation{
 	}},
 }
 
+// inputSituations are the rows about standard input.
+var inputSituations = []situation{
+	{"file on stdin", takesStdin, func(c *contractCell) {
+		a := c.prepare("a", workReadsInput)
+		file := c.openInput()
+		a.Stdin = file
+		a.start().exits(exit.OK)
+		contains(c.t, "what the command did", c.events(), `input "hello"`)
+		if must(file.Seek(0, 1)) != 0 {
+			c.t.Error("the caller's offset has moved")
+		}
+	}},
+	{"pipe with --stdin", takesStdin, func(c *contractCell) {
+		a := c.prepare("a", workReadsInput, "--stdin")
+		a.Stdin = strings.NewReader("hello")
+		a.start().exits(exit.OK)
+		contains(c.t, "what the command did", c.events(), `input "hello"`)
+	}},
+	{"data in an ignored pipe", takesStdin, func(c *contractCell) {
+		a := c.prepare("a", workReadsInput)
+		a.Stdin = strings.NewReader("hello")
+		a.start().prints("use --stdin")
+		c.await(`input ""`)
+	}},
+}
+
 // TestCommandContract checks every wrapper in every situation, with real processes. The rules are those of docs/commands.md.
 //
 // It is not parallel, because its processes would starve the tests beside it.
@@ -261,8 +278,12 @@ func TestCommandContract(t *testing.T) {
 	// The cells mostly wait for leases, so many more run at a time than t.Parallel would allow.
 	slots := make(chan struct{}, 32)
 	var cells sync.WaitGroup
-	for row, s := range situations {
+	for row, s := range slices.Concat(situations, inputSituations) {
+		aboutInput := row >= len(situations)
 		for _, w := range wrappers {
+			if w.isManual && !aboutInput {
+				continue
+			}
 			if s.applies != nil && !s.applies(w) {
 				continue
 			}

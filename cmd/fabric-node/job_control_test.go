@@ -81,3 +81,12 @@ func TestRetryFlagsAreChecked(t *testing.T) {
 	}
 	expect(t, exit.Usage, "cron", "-k", "shop", "--overlap", "replace", "@daily", "backup", "--", "true").stderr("skip")
 }
+
+func TestJobRunRefusesInputForAScheduledJob(t *testing.T) {
+	natstest.Medium(t)
+	t.Parallel()
+	url := natstest.Start(t).URL()
+	startInShop(t, url, "cron @yearly report", "true")
+	untilPrinted(t, "@yearly", "job", "show", "report", "-k", "shop", "-s", url)
+	inShop(t, url)(exit.Usage, "job run report --stdin").stderr("no input", "job run report --stdin -k shop")
+}
