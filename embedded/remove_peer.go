@@ -87,6 +87,9 @@ const removeTimeout = 2 * time.Second
 // down: a removed name must never be used again, so a replacement needs a new name. RemovePeer does
 // not check that; [PeerRunning] does. If the name is lost, pass the member's Raft peer ID instead.
 //
+// A stream with one replica loses its messages with its member, so give it three replicas before
+// you stop a healthy member.
+//
 // RemovePeer needs a majority of the members and an elected leader, and waits for both until ctx ends. It
 // returns an error if no member has the name.
 //

@@ -40,7 +40,8 @@ func (s *Server) startVoterCheck(ctx context.Context, i *instance) *voterCheck {
 			}
 			if voters > routes {
 				i.warnings.Warn("the cluster has more servers than routes, and each counts for the majority even after it is gone; "+
-					"stop the extra servers one at a time and permanently remove each with fabric-node server remove, "+
+					"give every stream three replicas, because a single replica is lost with its server; "+
+					"then stop the extra servers one at a time and permanently remove each with fabric-node server remove, "+
 					"or list them all in Routes (--routes), which takes 3 or 5",
 					"servers", voters, "routes", routes, "name", i.srv.Name(), "connected", connectedPeers(i.srv))
 			}

@@ -27,6 +27,9 @@ because a removed name must never be used again. Start its replacement with a ne
 A server that still replies is refused, unless --force is given. If the name is lost, give
 the server's peer ID instead.
 
+A stream with one replica loses its messages with its server. So before you stop a healthy
+server, find such streams with nats stream find --replicas 1, and give them three replicas.
+
 A majority of the cluster's servers must be running. If it is permanently lost, see
 fabric-node server migrate.`,
 		Example: `  fabric-node server remove c-6222 --credentials server.json -s a:4222`,
