@@ -80,6 +80,26 @@ func TestHoldIsAProblemOfTheDisk(t *testing.T) {
 	})
 }
 
+func TestFillingBucketNamesTheLeases(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		node := join(t, s.Link(), "a")
+		js := natstest.JetStream(t, s.Connect())
+		natstest.Must(js.Publish(t.Context(), "$KV.fab_shop_production.d.group.value", make([]byte, 85_000)))(t)
+		cfg := natstest.Stream(t, js, "KV_fab_shop_production").CachedInfo().Config
+		cfg.MaxBytes = 100_000
+		natstest.UpdateStream(t, js, cfg)
+
+		problems := natstest.Must(status.Read(t.Context(), status.Config{Node: node}))(t).Problems
+		if len(problems) != 1 {
+			t.Fatalf("the problems = %s, want one", text(t, problems))
+		}
+		if got := problems[0].Text; !strings.Contains(got, "lose their leases") {
+			t.Errorf("the text = %q, want it to name the leases", got)
+		}
+	})
+}
+
 func TestAlertRulesForReplicas(t *testing.T) {
 	natstest.Gate(t)
 	t.Parallel()

@@ -137,6 +137,7 @@ func TestHints(t *testing.T) {
 		{fabric.ErrPermission, "allow"},
 		{fabric.ErrMailboxFull, "fabric-node mail list -k shop -e dev"},
 		{&jetstream.APIError{ErrorCode: 10047}, "max_file"},
+		{&jetstream.APIError{ErrorCode: 10047}, "embedded server"},
 		{kv.ErrUnwritable, "free space on its disk"},
 		{fabric.ErrInboxFull, "--mode reliable"},
 		{fabric.ErrTooLarge, "--file"},
