@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -321,6 +323,35 @@ func TestQueuedStreamsFailTogether(t *testing.T) {
 		time.Sleep(40 * time.Second)
 		if got := len(results); got != streams {
 			t.Errorf("%d streams have ended 40 s after the crash, want %d", got, streams)
+		}
+	})
+}
+
+// The member's renewals reach the server, but their replies wait behind a burst for three leases.
+func TestSaturatedMemberGetsAllBroadcasts(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := join(t, s, "a")
+		link := s.Link()
+		b := join(t, s, "b", func(c *fabric.Config) {
+			c.NATS = []nats.Option{nats.InProcessServer(link)} // the tests' quick pings would reconnect
+		})
+		link.Rate(100_000)
+		go b.HandleTopic(t.Context(), "bulk", 1, accept)
+		time.Sleep(time.Second)
+		for range 150 {
+			natstest.Check(t, a.Publish(t.Context(), "bulk", make([]byte, 10_000)))
+		}
+
+		texts := numbers(20)
+		for _, text := range texts {
+			natstest.Check(t, a.SendMsg(t.Context(), &fabric.Message{To: fabric.Everyone, Mode: fabric.Reliable, Data: []byte(text)}))
+			time.Sleep(time.Second)
+		}
+		for _, want := range texts {
+			if m := natstest.Must(b.Receive(within(t, ttl)))(t); string(m.Data) != want {
+				t.Fatalf("received %q, want %q", m.Data, want)
+			}
 		}
 	})
 }
