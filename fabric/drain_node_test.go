@@ -13,6 +13,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // TestDrain: what was sent arrives and what came is handled, a broken connection
@@ -468,4 +469,30 @@ func TestDrainNamesAnEarlierReconnect(t *testing.T) {
 			t.Errorf("Drain = %q, want the reconnect named, and no count of 0", text)
 		}
 	})
+}
+
+func TestDrainIgnoresAnAbandonedStream(t *testing.T) {
+	natstest.Medium(t)
+	for _, work := range []time.Duration{0, 20 * time.Second} {
+		natstest.RunBubble(t, work.String(), func(t *testing.T, s *natstest.Server) {
+			a, _, b := joinTwo(t, s)
+			natstest.Must(a.OpenStream(within(t, time.Second), "b", "file", -1))(t)
+			time.Sleep(time.Minute) // b closes the stream's link
+
+			finished := make(chan error, 1)
+			go b.Handle(t.Context(), 1, func(ctx context.Context, _ *fabric.Message) ([]byte, error) {
+				finished <- pause.For(ctx, work)
+				return nil, nil
+			})
+			natstest.Check(t, a.Send(t.Context(), "b", nil))
+			time.Sleep(time.Second)
+
+			if err := b.Drain(within(t, work+time.Second)); err != nil {
+				t.Errorf("Drain = %v, want nil", err)
+			}
+			if err := <-finished; err != nil {
+				t.Errorf("the handler was canceled: %v", err)
+			}
+		})
+	}
 }
