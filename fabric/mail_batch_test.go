@@ -381,3 +381,40 @@ func TestMailFrameFull(t *testing.T) {
 		})
 	}
 }
+
+func TestConcurrentDurableBroadcastsAreBatched(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		receivers := []*fabric.Node{join(t, s, "b", mailbox), join(t, s, "c", mailbox)}
+		a, link := joinLink(t, s, writer)
+		link.Delay(10 * time.Millisecond) // so that all calls overlap
+
+		texts := numbers(4 * maxUnbatched)
+		var wg sync.WaitGroup
+		for _, text := range texts {
+			wg.Go(func() {
+				if err := a.SendMsg(t.Context(), &fabric.Message{To: fabric.Everyone, Mode: fabric.Durable, Data: []byte(text)}); err != nil {
+					t.Errorf("broadcast %q: %v", text, err)
+				}
+			})
+		}
+		wg.Wait()
+
+		slices.Sort(texts)
+		for _, n := range receivers {
+			if records := int(waitingMail(t, a, n.PID())); records > len(texts)/2 {
+				t.Errorf("%d broadcasts take %d records for %s, want at most half as many", len(texts), records, n.PID())
+			}
+			var got []string
+			for range texts {
+				m := receiveMail(t, n)
+				got = append(got, string(m.Data))
+				done(t, m, nil)
+			}
+			slices.Sort(got)
+			if !slices.Equal(got, texts) {
+				t.Errorf("%s received %v, want %v", n.PID(), got, texts)
+			}
+		}
+	})
+}

@@ -124,8 +124,9 @@ func (c *callBench) compareBursts(m fabric.Message) {
 	m.Data = c.data
 	plain := &nats.Msg{Subject: "plain", Header: m.Header, Data: m.Data}
 	natstest.Subscribe(c.b, c.plainReceiver, plain.Subject, func(*nats.Msg) { c.count(c.ctx, nil) })
+	natstest.Flush(c.b, c.plainReceiver)
 
-	c.compareRounds(
+	compareRounds(c.b,
 		func() { c.sendBursts(func() error { return c.plainSender.PublishMsg(plain) }) },
 		func() { c.sendBursts(func() error { return c.sender.SendMsg(c.ctx, &m) }) })
 }
@@ -161,8 +162,9 @@ func (c *callBench) compareRequests(queueGroup string, request func(key string) 
 		_, err := c.plainSender.Request("plain", c.data, waitTimeout)
 		return err
 	}
+	natstest.Flush(c.b, c.plainReceiver)
 
-	c.compareRounds(func() { c.sendRequests(plain) }, func() { c.sendRequests(request) })
+	compareRounds(c.b, func() { c.sendRequests(plain) }, func() { c.sendRequests(request) })
 }
 
 // sendRequests makes one round of concurrent requests, each with a key of its own.
@@ -183,13 +185,12 @@ func (c *callBench) sendRequests(request func(key string) error) {
 }
 
 // compareRounds alternates the two rounds, and reports the medians of their ratios.
-func (c *callBench) compareRounds(plain, withFabric func()) {
-	natstest.Flush(c.b, c.plainReceiver)
+func compareRounds(b *testing.B, plain, withFabric func()) {
 	plain() // this warm-up also gives the node's handler time to subscribe
 	withFabric()
 
 	var wall, cpu []float64
-	for c.b.Loop() {
+	for b.Loop() {
 		plainWall, plainCPU := timeCall(plain)
 		fabricWall, fabricCPU := timeCall(withFabric)
 		wall = append(wall, plainWall/fabricWall)
@@ -198,6 +199,6 @@ func (c *callBench) compareRounds(plain, withFabric func()) {
 
 	slices.Sort(wall)
 	slices.Sort(cpu)
-	c.b.ReportMetric(wall[len(wall)/2], "x-raw")
-	c.b.ReportMetric(cpu[len(cpu)/2], "x-raw-cpu")
+	b.ReportMetric(wall[len(wall)/2], "x-raw")
+	b.ReportMetric(cpu[len(cpu)/2], "x-raw-cpu")
 }
