@@ -68,6 +68,27 @@ func TestReadWriteRecipe(t *testing.T) {
 	})
 }
 
+func TestReaderWaitsBehindAWriterWhoseNodeReads(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		shared := lock.Config{Limit: lock.MaxLimit}
+		a, b := join(t, s, "a", shared), join(t, s, "b", shared)
+		writers := process{Locker: natstest.Must(lock.New(a.node, mutex))(t), node: a.node}
+
+		first, second := a.acquire(t, "x"), a.acquire(t, "x")
+		writer, lateReader := writers.enqueue(t, "x"), b.enqueue(t, "x")
+		time.Sleep(time.Second)
+		if len(lateReader) > 0 {
+			t.Fatal("a later reader has overtaken the writer")
+		}
+
+		release(t, first)
+		release(t, second)
+		writing := successor(t, second, time.Second, writer)
+		release(t, writing)
+		release(t, successor(t, writing, time.Second, lateReader))
+	})
+}
+
 // The callers name the accounts in any order, and sometimes twice.
 func TestSeveralNamesRecipe(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
