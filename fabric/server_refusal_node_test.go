@@ -17,6 +17,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/wire"
 )
 
 // A node whose password has changed says so, in its events and in the errors of its calls. Its
@@ -317,4 +318,43 @@ func linesWith(told chan string, texts ...string) *slog.Logger {
 		default:
 		}
 	}).logger()
+}
+
+// A new handler checks with a test message that the node has subscriptions to spare.
+func TestLostTestMessageIsNoSubscriptionLimit(t *testing.T) {
+	natstest.Medium(t)
+	for name, tt := range map[string]struct {
+		borrowed bool
+		maxSubs  int
+		want     error
+	}{
+		"own connection":             {want: context.DeadlineExceeded},
+		"own connection, with limit": {maxSubs: 40, want: fabric.ErrLimit},
+		"Config.Conn":                {borrowed: true, want: context.DeadlineExceeded},
+		"Config.Conn, with limit":    {borrowed: true, maxSubs: 40, want: fabric.ErrLimit},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			s.Tune(func(o *server.Options) { o.MaxSubs = tt.maxSubs })
+			s.Restart()
+			a := join(t, s, "a", func(c *fabric.Config) {
+				if tt.borrowed {
+					c.Conn, c.NATS = s.Connect(), nil
+				}
+			})
+			for i := range tt.maxSubs {
+				a.JoinTopic(t.Context(), fmt.Sprint("t", i))
+			}
+			time.Sleep(time.Minute) // the node forgets those refusals
+
+			var lost atomic.Bool
+			s.Intercept(wire.NewSubjects("c", "production", "a").Mark("*")+"more", func([]byte) []byte {
+				lost.Store(true)
+				return nil
+			})
+			if err := a.Serve(within(t, time.Second), "greet", 1, accept); !errors.Is(err, tt.want) {
+				t.Errorf("Serve = %v, want %v", err, tt.want)
+			}
+			natstest.Eventually(t, "a lost test message", lost.Load)
+		})
+	}
 }
