@@ -3,10 +3,12 @@ package balance
 import (
 	"errors"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -55,4 +57,24 @@ func TestDelete(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Replicas refuse a write with this error while they store that of another Delete.
+func TestDeleteWhileAnEvictionIsBeingDeleted(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		ctx, admin := within(t, time.Minute), nodeOn(t, s.Link(), "admin")
+		a := joinGroup(t, s, "a", Config{})
+		natstest.Check(t, Evict(ctx, admin, "g", "a", nil))
+		leaveGroup(t, a)
+
+		var refused atomic.Bool
+		s.Intercept("$KV.*."+bucketkey.Eviction("g", "a"), func([]byte) []byte {
+			refused.Store(true)
+			return []byte(`{"error":{"code":400,"err_code":10164}}`)
+		})
+		natstest.Check(t, Delete(ctx, admin, "g"))
+		if !refused.Load() {
+			t.Error("no write was refused")
+		}
+	})
 }
