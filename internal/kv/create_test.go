@@ -121,6 +121,30 @@ func TestCreatedWithoutAnAnswer(t *testing.T) {
 	})
 }
 
+// A slow cluster executes the first request only when the process has sent two more.
+func TestCreatedByAnEarlierAttempt(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		nc, _ := connect(t, s)
+		b := newHandle(t, nc, viaRelay)
+		made := 0
+		b.OnCreated(func() { made++ })
+		var requests [][]byte
+		s.RelayAPI(func(m *nats.Msg) bool {
+			if !strings.Contains(m.Subject, "CREATE") {
+				return false
+			}
+			requests = append(requests, m.Data)
+			m.Data, m.Reply = requests[0], "nobody.hears"
+			return len(requests) < 3
+		})
+
+		open(t, b)
+		if made != 1 {
+			t.Errorf("OnCreated was called %d times, want once", made)
+		}
+	})
+}
+
 // An account that may have streams with one copy only gets a bucket with one, on a server by itself and
 // on a cluster that could keep three. If it may have none that the servers can keep, the error says so.
 func TestCreateInTiers(t *testing.T) {
