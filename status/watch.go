@@ -11,6 +11,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/pause"
 	"github.com/natsfabric/natsfabric/internal/wake"
 )
@@ -165,7 +166,13 @@ func (w *watch) polledMembers(f *Fabric) []Member {
 
 // readSnapshot takes one snapshot, within snapshotTimeout.
 func (w *watch) readSnapshot(ctx context.Context) (_ *Fabric, err error) {
-	defer w.cfg.beginCall(ctx).Explain(&err)
+	call := w.cfg.beginCall(ctx)
+	defer func() {
+		// A watch retries by itself, and its callers show ErrDisconnected as a lost connection.
+		if !kv.IsNoLeader(err) {
+			call.Explain(&err)
+		}
+	}()
 
 	if !w.control.NC.IsConnected() {
 		return nil, fabric.ErrDisconnected

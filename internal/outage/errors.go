@@ -17,13 +17,18 @@ const (
 // An Error says that a call has failed with Err because NATS is unreachable. It matches
 // errdefs.ErrDisconnected only if the call has had no effect, because callers retry on that.
 type Error struct {
-	Err      error
-	noEffect bool
+	Err        error
+	noEffect   bool
+	leaderless bool // only JetStream is unavailable, which the text of Err says
 }
 
 // Error replaces the text of nats.ErrReconnectBufExceeded, which would send people looking for a
 // full buffer.
 func (e *Error) Error() string {
+	if e.leaderless {
+		return e.Err.Error()
+	}
+
 	text := strings.ReplaceAll(e.Err.Error(), nats.ErrReconnectBufExceeded.Error(), unreachable)
 	if !strings.Contains(text, unreachable) {
 		text += ": " + unreachable

@@ -12,6 +12,7 @@ import (
 	"unicode"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/statuswatch"
 	"github.com/natsfabric/natsfabric/status"
 )
@@ -147,7 +148,7 @@ func outageProblem(err error) *status.Problem {
 // outageReason describes why the fabric cannot be read, without revealing server names or addresses.
 func outageReason(err error) string {
 	switch {
-	case errors.Is(err, fabric.ErrDisconnected):
+	case errors.Is(err, fabric.ErrDisconnected) && !kv.IsNoLeader(err):
 		return "the connection to NATS was lost"
 	case outageProblem(err) != nil:
 		return outageProblem(err).Text

@@ -1,0 +1,136 @@
+package tests
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/balance"
+	"github.com/natsfabric/natsfabric/consume"
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/lock"
+	"github.com/natsfabric/natsfabric/status"
+)
+
+// serverStartupTime is the age below which a replica without a leader is silent. An older one
+// refuses reads instead.
+const serverStartupTime = 10 * time.Second
+
+// TestReadsDuringAHandover makes the bucket's leader step down, as in a rolling restart. No server
+// replies just after the vote, so a few reads may time out, but none may report an outage.
+func TestReadsDuringAHandover(t *testing.T) {
+	natstest.Slow(t)
+	program := fabricNode(t)
+	c := natstest.StartSetup(t, 3, natstest.Setup{Proxied: true})
+	aged := time.After(serverStartupTime)
+	reads := publicReads(t, join(t, c.URL(), "a", withLease(15*time.Second)))
+	for from := range 3 { // so that a vote takes long enough to be met
+		c.Route(from, (from+1)%3).Delay(10 * time.Millisecond)
+		c.Route(from, (from+2)%3).Delay(10 * time.Millisecond)
+	}
+	nc := c.Connect()
+	stepDown := func() {
+		natstest.Check(t, nc.PublishRequest("$JS.API.STREAM.LEADER.STEPDOWN."+bucket, "nobody", nil))
+	}
+	<-aged
+
+	const handovers = 6
+	bounds := natstest.WatchTimeBounds(t)
+	var timeouts atomic.Int64
+	for i := range handovers {
+		stepDown()
+		time.Sleep(time.Duration(i) * 5 * time.Millisecond)
+		var wg sync.WaitGroup
+		for name, read := range reads {
+			wg.Go(func() {
+				if err := read(natstest.Within(t, waitTimeout)); errors.Is(err, context.DeadlineExceeded) {
+					timeouts.Add(1)
+					t.Logf("%s: %v", name, err)
+				} else if err != nil {
+					bounds.Missed("%s: %v", name, err)
+				}
+			})
+		}
+		wg.Wait()
+		c.LeaderOf(bucket)
+	}
+	if got, calls := int(timeouts.Load()), handovers*len(reads); got > calls/3 {
+		bounds.Missed("%d of %d reads have timed out, want at most a third", got, calls)
+	}
+
+	// doctor warns of the missing authentication.
+	for verb, wantCode := range map[string]int{"status": 0, "doctor": 1} {
+		run := func() error {
+			cmd := exec.CommandContext(natstest.Within(t, waitTimeout), program, verb, "-k", "t", "-s", c.URL())
+			if out, err := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != wantCode {
+				return fmt.Errorf("%s: %w, want exit code %d:\n%s", verb, err, wantCode, out)
+			}
+			return nil
+		}
+		began := time.Now()
+		natstest.Check(t, run())
+		step := time.Since(began) / (2 * handovers)
+
+		for i := range 2 * handovers { // spread over the command's requests
+			result := natstest.Go(run)
+			time.Sleep(time.Duration(i) * step)
+			stepDown()
+			if err := <-result; err != nil {
+				bounds.Missed("%v", err)
+			}
+			time.Sleep(300 * time.Millisecond)
+			c.LeaderOf(bucket)
+		}
+	}
+}
+
+// publicReads sets up each feature on n, and returns the calls that only read. TestReadsWithoutALeader
+// also has those that wait for their turn.
+func publicReads(t *testing.T, n *fabric.Node) map[string]func(context.Context) error {
+	cell := &outageCell{t: t, a: n}
+	natstest.Check(t, runOnce(t.Context(), n, noWork))
+	job := cell.election()
+	leaders := natstest.Must(election.New(n, election.Config{Name: "leaders"}))(t)
+	term := natstest.Must(leaders.Campaign(t.Context()))(t)
+	task := cell.task()
+	group := natstest.Must(balance.Join(t.Context(), n, balance.Config{Group: "values"}))(t)
+	cell.stream()
+	consumer := consume.Config{Stream: "WORK", Group: "consumers", KeyToken: 2}
+	natstest.Must(consume.Join(t.Context(), n, consumer))(t)
+	of := status.Config{Node: n}
+
+	return map[string]func(context.Context) error{
+		"election.List":        func(ctx context.Context) error { return errorOf(election.List(ctx, n)) },
+		"Election.Leader":      func(ctx context.Context) error { return errorOf(leaders.Leader(ctx)) },
+		"Election.Waiting":     func(ctx context.Context) error { return errorOf(leaders.Waiting(ctx)) },
+		"Election.Job":         func(ctx context.Context) error { return errorOf(job.Job(ctx)) },
+		"Election.Runs":        func(ctx context.Context) error { return errorOf(job.Runs(ctx)) },
+		"Election.CheckPause":  job.CheckPause,
+		"Election.CheckDelete": job.CheckDelete,
+		"Term.Get":             func(ctx context.Context) error { return errorOf(term.Get(ctx, "k")) },
+		"lock.List":            func(ctx context.Context) error { return errorOf(lock.List(ctx, n, 10)) },
+		"lock.Inspect":         func(ctx context.Context) error { return errorOf(lock.Inspect(ctx, n, "work")) },
+		"Group.Get":            func(ctx context.Context) error { return errorOf(group.Get(ctx, "k")) },
+		"Task.Get":             func(ctx context.Context) error { return errorOf(task.Get(ctx, "k")) },
+		"balance.CheckDelete": func(ctx context.Context) error {
+			return unless(balance.ErrInUse, balance.CheckDelete(ctx, n, "values"))
+		},
+		"consume.ListGroups":  func(ctx context.Context) error { return errorOf(consume.ListGroups(ctx, n)) },
+		"consume.ListSkipped": func(ctx context.Context) error { return errorOf(consume.ListSkipped(ctx, n, consumer)) },
+		"consume.ReadLag":     func(ctx context.Context) error { return errorOf(consume.ReadLag(ctx, n, consumer)) },
+		"consume.PlanReset": func(ctx context.Context) error {
+			return unless(consume.ErrInUse, errorOf(consume.PlanReset(ctx, n, consumer)))
+		},
+		"status.Read":     func(ctx context.Context) error { return errorOf(status.Read(ctx, of)) },
+		"status.ReadLock": func(ctx context.Context) error { return errorOf(status.ReadLock(ctx, "work", of)) },
+		"status.At":       func(ctx context.Context) error { return errorOf(status.At(ctx, time.Now(), of)) },
+		"status.History":  func(ctx context.Context) error { return firstError(status.History(ctx, time.Time{}, of)) },
+	}
+}
