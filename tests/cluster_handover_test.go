@@ -91,8 +91,8 @@ func TestReadsDuringAHandover(t *testing.T) {
 	}
 }
 
-// publicReads sets up each feature on n, and returns the calls that only read. TestReadsWithoutALeader
-// also has those that wait for their turn.
+// publicReads sets up each feature on n, and returns the calls that only read the bucket.
+// TestReadsWithoutALeader also has those that wait for their turn.
 func publicReads(t *testing.T, n *fabric.Node) map[string]func(context.Context) error {
 	cell := &outageCell{t: t, a: n}
 	natstest.Check(t, runOnce(t.Context(), n, noWork))
@@ -100,10 +100,15 @@ func publicReads(t *testing.T, n *fabric.Node) map[string]func(context.Context) 
 	leaders := natstest.Must(election.New(n, election.Config{Name: "leaders"}))(t)
 	term := natstest.Must(leaders.Campaign(t.Context()))(t)
 	task := cell.task()
-	group := natstest.Must(balance.Join(t.Context(), n, balance.Config{Group: "values"}))(t)
+	values := outageGroup
+	values.Group = "values"
+	group := natstest.Must(balance.Join(t.Context(), n, values))(t)
 	cell.stream()
 	consumer := consume.Config{Stream: "WORK", Group: "consumers", KeyToken: 2}
-	natstest.Must(consume.Join(t.Context(), n, consumer))(t)
+	member := natstest.Must(consume.Join(t.Context(), n, consumer))(t)
+	cell.background(func(ctx context.Context) {
+		member.Handle(ctx, func(context.Context, *consume.Message) error { return nil })
+	})
 	of := status.Config{Node: n}
 
 	return map[string]func(context.Context) error{
