@@ -328,7 +328,8 @@ func TestPipeLastLinesTable(t *testing.T) {
 }
 
 func TestPipeLastLinesOnThreeServers(t *testing.T) {
-	natstest.Campaign(t)
+	natstest.Slow(t)
+	t.Parallel()
 	runLastLinesTable(t, natstest.StartCluster(t, 3).URLs()[0])
 }
 

@@ -102,8 +102,8 @@ func (b *bridge) recordLostLine(cmd *command, err error) {
 	b.lostLines++
 }
 
-// reportLostLines writes to stderr, because the program may have exited without reading the results.
-// The count leaves out lines that have not been read.
+// reportLostLines writes to stderr, because the program may have exited without reading the
+// results. The count leaves out lines that have not been read.
 func (b *bridge) reportLostLines() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
