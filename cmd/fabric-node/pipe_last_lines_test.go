@@ -359,6 +359,27 @@ func TestPipeReportsLostLastLines(t *testing.T) {
 	}
 	p.send("%s", &backlog)
 	p.in.Close()
-	p.exits(exit.OK)
+	p.exits(exit.Signal + int(syscall.SIGPIPE))
 	contains(t, "stderr", p.log.String(), lastLinesReport)
+}
+
+// While the last send of a dead program waits, nobody can read what the member would acknowledge.
+func TestPipeRejectsMessagesForADeadProgram(t *testing.T) {
+	natstest.Gate(t)
+	t.Parallel()
+	url := natstest.Start(t).URL()
+	peer := startPipe(t, url, "-i", "peer", "--ttl", "1m")
+	p := startPipe(t, url, "-i", "dead", "--ttl", "1m", "--timeout", "10m")
+	nc := natstest.Dial(t, url)
+	silent := natstest.Must(nc.SubscribeSync("fab.shop.production.u.silent.>"))(t)
+	natstest.Flush(t, nc)
+	p.send(`{"op":"send","to":"silent","mode":"acked"}`)
+	natstest.Must(silent.NextMsg(patience))(t)
+
+	p.out.Close()
+	p.in.Close()
+	natstest.Eventually(t, "a rejected message", func() bool {
+		peer.send(`{"op":"send","id":1,"to":"dead","mode":"acked"}`)
+		return peer.awaitLine(fields{"type": "result", "id": 1})["error"] != nil
+	})
 }

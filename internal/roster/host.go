@@ -41,6 +41,8 @@ type Host struct {
 	WouldWaitForAbsent func(ctx context.Context, pid string, size int) bool
 	// RouteGroup implements inside.RouteGroup. Its result has a type that depends on package fabric.
 	RouteGroup func(ctx context.Context, group string, ownQueue bool) any
+	// CloseInbox makes the node reject further messages to its PID, because nothing will read them.
+	CloseInbox func()
 	// FinishSends is for a member that no longer reads its inbox, and is about to leave. It waits
 	// for the acknowledgements of Reliable and large messages, until ctx or the lease ends, and
 	// passes the rest to OnUndeliverable. It returns how many were undeliverable during the call.

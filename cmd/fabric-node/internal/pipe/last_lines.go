@@ -3,10 +3,12 @@ package pipe
 import (
 	"context"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/inside"
 )
 
 // Commands run in the background, so a release or the program's exit could overtake them. This file
@@ -14,6 +16,21 @@ import (
 // finish, and is reported on stderr if it fails while the member leaves.
 
 var errLastLinesTimeout = fmt.Errorf("the program has stopped reading, and the command did not finish within --timeout: %w", context.DeadlineExceeded)
+
+// A programInput is the pipe from which the program reads its events. Once that is broken, the node
+// rejects messages. It would otherwise acknowledge and drop them while the last lines finish.
+type programInput struct {
+	pipe io.Writer
+	node *fabric.Node
+}
+
+func (in programInput) Write(events []byte) (int, error) {
+	n, err := in.pipe.Write(events)
+	if err != nil {
+		inside.Host(in.node).CloseInbox()
+	}
+	return n, err
+}
 
 // outlivesProgram reports whether cmd must finish even if nobody reads its result. A request need
 // not, because the wait for its reply would keep the PID from a restarted program.
