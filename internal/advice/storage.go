@@ -8,5 +8,6 @@ const (
 
 	// StorageFull is for streams that have reached the limit. It advises no purge, because a full
 	// cluster refuses that.
-	StorageFull = RaiseStorageLimit + ", or lower a stream's max_bytes, which deletes its oldest messages, even unhandled ones"
+	StorageFull = RaiseStorageLimit + ", delete unused streams, or lower the max_bytes of a stream " +
+		"whose discard policy is old, which deletes its oldest messages, even unhandled ones"
 )
