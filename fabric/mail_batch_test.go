@@ -390,21 +390,19 @@ func TestConcurrentDurableBroadcastsAreBatched(t *testing.T) {
 		link.Delay(10 * time.Millisecond) // so that all calls overlap
 
 		texts := numbers(4 * maxUnbatched)
-		var wg sync.WaitGroup
-		for _, text := range texts {
-			wg.Go(func() {
-				if err := a.SendMsg(t.Context(), &fabric.Message{To: fabric.Everyone, Mode: fabric.Durable, Data: []byte(text)}); err != nil {
-					t.Errorf("broadcast %q: %v", text, err)
-				}
-			})
-		}
-		wg.Wait()
-
 		slices.Sort(texts)
-		for _, n := range receivers {
-			if records := int(waitingMail(t, a, n.PID())); records > len(texts)/2 {
-				t.Errorf("%d broadcasts take %d records for %s, want at most half as many", len(texts), records, n.PID())
+		broadcastAll := func() {
+			var wg sync.WaitGroup
+			for _, text := range texts {
+				wg.Go(func() {
+					if err := a.SendMsg(t.Context(), &fabric.Message{To: fabric.Everyone, Mode: fabric.Durable, Data: []byte(text)}); err != nil {
+						t.Errorf("broadcast %q: %v", text, err)
+					}
+				})
 			}
+			wg.Wait()
+		}
+		receiveAll := func(n *fabric.Node) {
 			var got []string
 			for range texts {
 				m := receiveMail(t, n)
@@ -415,6 +413,21 @@ func TestConcurrentDurableBroadcastsAreBatched(t *testing.T) {
 			if !slices.Equal(got, texts) {
 				t.Errorf("%s received %v, want %v", n.PID(), got, texts)
 			}
+			awaitWaiting(t, a, n.PID(), 0)
+		}
+
+		// Until a has read the quota of a mailbox, it may store the messages one by one.
+		broadcastAll()
+		for _, n := range receivers {
+			receiveAll(n)
+		}
+
+		broadcastAll()
+		for _, n := range receivers {
+			if records := int(waitingMail(t, a, n.PID())); records > len(texts)/2 {
+				t.Errorf("%d broadcasts take %d records for %s, want at most half as many", len(texts), records, n.PID())
+			}
+			receiveAll(n)
 		}
 	})
 }
