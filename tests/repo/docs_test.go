@@ -31,6 +31,33 @@ func TestReadmeProgram(t *testing.T) {
 	}
 }
 
+// TestReadmeShowsMessages checks that the README sends, broadcasts and receives in Go blocks,
+// which TestCodeCompiles compiles.
+func TestReadmeShowsMessages(t *testing.T) {
+	blocks := checkout.Blocks(checkout.Read(t, "README.md"))
+	for _, call := range []string{"node.Send(", "node.Broadcast(", "node.Messages("} {
+		hasCall := func(b checkout.Block) bool { return b.Lang == "go" && strings.Contains(b.Text, call) }
+		if !slices.ContainsFunc(blocks, hasCall) {
+			t.Errorf("README.md has no Go block with %q", call)
+		}
+	}
+}
+
+// TestPastedCommandsHaveNoComments checks the commands of a newcomer's first pages, and all those
+// that run the reader's program. An interactive zsh passes a comment on as arguments.
+func TestPastedCommandsHaveNoComments(t *testing.T) {
+	comment := regexp.MustCompile(`(^|\s)#\s`)
+	for _, path := range checkout.Documents(t) {
+		pastedWhole := path == "README.md" || path == "docs/tutorial.md"
+		for _, line := range commandLines(checkout.Read(t, path), `fabric-node [a-z]`) {
+			runsProgram := strings.Contains(line, " -- ")
+			if (pastedWhole || runsProgram) && comment.MatchString(line) {
+				t.Errorf("%s has %q, want the comment in the text instead", path, line)
+			}
+		}
+	}
+}
+
 // TestExcerpts checks that quoted code is that of its example, apart from the indentation, and
 // that some guides have no other code.
 func TestExcerpts(t *testing.T) {
