@@ -383,3 +383,38 @@ func TestPipeRejectsMessagesForADeadProgram(t *testing.T) {
 		return peer.awaitLine(fields{"type": "result", "id": 1})["error"] != nil
 	})
 }
+
+// While a pipe waits for its last request, nothing reads its inbox. Only a signal closes the inbox,
+// because a script whose input has ended would otherwise fail the Acked broadcasts of others.
+func TestPipeRejectsMessagesAfterASignal(t *testing.T) {
+	natstest.Gate(t)
+	t.Parallel()
+	for name, endsInput := range map[string]bool{"busy": false, "after the end of its input": true} {
+		t.Run(name, func(t *testing.T) {
+			url := natstest.Start(t).URL()
+			peer := startPipe(t, url, "-i", "peer", "--ttl", "1m")
+			p := startPipe(t, url, "-i", "stopping", "--ttl", "1m", "--timeout", "10m")
+			sendAcked := func() (failure any) {
+				peer.send(`{"op":"send","id":1,"to":"stopping","mode":"acked"}`)
+				return peer.awaitLine(fields{"type": "result", "id": 1})["error"]
+			}
+			p.send(`{"op":"request","id":1,"to":"peer"}`)
+			peer.awaitLine(fields{"type": "message"})
+
+			if endsInput {
+				p.in.Close()
+				p.awaitLine(fields{"type": "leaving"})
+			}
+			for range 5 {
+				if failure := sendAcked(); failure != nil {
+					t.Fatalf("a message before the signal failed with %v, want no error", failure)
+				}
+			}
+
+			natstest.Check(t, p.Process.Signal(syscall.SIGTERM))
+			natstest.Eventually(t, "a rejected message", func() bool {
+				return strings.Contains(fmt.Sprint(sendAcked()), "inbox full")
+			})
+		})
+	}
+}
