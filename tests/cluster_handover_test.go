@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/consume"
@@ -23,14 +26,16 @@ import (
 // refuses reads instead.
 const serverStartupTime = 10 * time.Second
 
-// TestReadsDuringAHandover makes the bucket's leader step down, as in a rolling restart. No server
-// replies just after the vote, so a few reads may time out, but none may report an outage.
+// TestReadsDuringAHandover makes the bucket's leader step down, and then JetStream's meta leader,
+// as in a rolling restart. No server replies just after the vote, so a few reads may time out, but
+// none may report an outage.
 func TestReadsDuringAHandover(t *testing.T) {
 	natstest.Slow(t)
 	program := fabricNode(t)
-	c := natstest.StartSetup(t, 3, natstest.Setup{Proxied: true})
+	c := natstest.StartSetup(t, 3, natstest.Setup{Proxied: true, Config: `accounts { $SYS { users: [{user: sys, password: sys}] } }`})
 	aged := time.After(serverStartupTime)
-	reads := publicReads(t, join(t, c.URL(), "a", withLease(15*time.Second)))
+	n := join(t, c.URL(), "a", withLease(15*time.Second))
+	reads := publicReads(t, n)
 	for from := range 3 { // so that a vote takes long enough to be met
 		c.Route(from, (from+1)%3).Delay(10 * time.Millisecond)
 		c.Route(from, (from+2)%3).Delay(10 * time.Millisecond)
@@ -42,35 +47,39 @@ func TestReadsDuringAHandover(t *testing.T) {
 	<-aged
 
 	const handovers = 6
+	const readTimeout = 10 * time.Second // a lost listing of the mailboxes can take all of it
 	bounds := natstest.WatchTimeBounds(t)
-	var timeouts atomic.Int64
-	for i := range handovers {
-		stepDown()
-		time.Sleep(time.Duration(i) * 5 * time.Millisecond)
-		var wg sync.WaitGroup
-		for name, read := range reads {
-			wg.Go(func() {
-				if err := read(natstest.Within(t, waitTimeout)); errors.Is(err, context.DeadlineExceeded) {
-					timeouts.Add(1)
-					t.Logf("%s: %v", name, err)
-				} else if err != nil {
-					bounds.Missed("%s: %v", name, err)
-				}
-			})
+	checkReads := func(leader string, stepDown, awaitSuccessor func()) {
+		var timeouts atomic.Int64
+		for i := range handovers {
+			stepDown()
+			time.Sleep(time.Duration(i) * 5 * time.Millisecond)
+			var wg sync.WaitGroup
+			for name, read := range reads {
+				wg.Go(func() {
+					if err := read(natstest.Within(t, readTimeout)); errors.Is(err, context.DeadlineExceeded) {
+						timeouts.Add(1)
+						t.Logf("%s, %s: %v", leader, name, err)
+					} else if err != nil {
+						bounds.Missed("%s, %s: %v", leader, name, err)
+					}
+				})
+			}
+			wg.Wait()
+			awaitSuccessor()
 		}
-		wg.Wait()
-		c.LeaderOf(bucket)
+		if got, calls := int(timeouts.Load()), handovers*len(reads); got > calls/3 {
+			bounds.Missed("%s: %d of %d reads have timed out, want at most a third", leader, got, calls)
+		}
 	}
-	if got, calls := int(timeouts.Load()), handovers*len(reads); got > calls/3 {
-		bounds.Missed("%d of %d reads have timed out, want at most a third", got, calls)
-	}
+	checkReads("the bucket's leader", stepDown, func() { c.LeaderOf(bucket) })
 
-	// doctor warns of the missing authentication.
-	for verb, wantCode := range map[string]int{"status": 0, "doctor": 1} {
+	// doctor may warn, with exit code 1, but none of its checks may fail.
+	for verb, wantCodes := range map[string][]int{"status": {0}, "doctor": {0, 1}} {
 		run := func() error {
 			cmd := exec.CommandContext(natstest.Within(t, waitTimeout), program, verb, "-k", "t", "-s", c.URL())
-			if out, err := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != wantCode {
-				return fmt.Errorf("%s: %w, want exit code %d:\n%s", verb, err, wantCode, out)
+			if out, err := cmd.CombinedOutput(); !slices.Contains(wantCodes, cmd.ProcessState.ExitCode()) {
+				return fmt.Errorf("%s: %w, want an exit code in %v:\n%s", verb, err, wantCodes, out)
 			}
 			return nil
 		}
@@ -89,6 +98,17 @@ func TestReadsDuringAHandover(t *testing.T) {
 			c.LeaderOf(bucket)
 		}
 	}
+
+	// Only the meta leader can list the mailboxes.
+	natstest.Check(t, fabric.CreateMailboxes(t.Context(), config(c.URL(), "admin"), "b"))
+	natstest.Check(t, broadcastDurable(t.Context(), n))
+	reads["Durable broadcast"] = func(ctx context.Context) error { return broadcastDurable(ctx, n) }
+	reads["status.Read"] = func(ctx context.Context) error { return readWholeStatus(ctx, n) }
+	system := c.Connect(nats.UserInfo("sys", "sys"))
+	stepDownMeta := func() {
+		natstest.Check(t, system.PublishRequest("$JS.API.META.LEADER.STEPDOWN", "nobody", nil))
+	}
+	checkReads("the meta leader", stepDownMeta, c.WaitReady)
 }
 
 // publicReads sets up each feature on n, and returns the calls that only read the bucket.

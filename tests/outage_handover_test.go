@@ -3,11 +3,14 @@ package tests
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/status"
 )
 
 // leaderlessFor returns a situation in which the server refuses these requests, as replicas do
@@ -44,4 +47,45 @@ func TestReadsWithoutALeader(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Only the meta leader lists consumers, so these calls depend on it even if every stream has a leader.
+func TestListingMailboxesWithoutAMetaLeader(t *testing.T) {
+	natstest.GateInFakeTime(t)
+	const listing = "$JS.API.CONSUMER.NAMES.>"
+	for name, call := range map[string]func(context.Context, *fabric.Node) error{
+		"Durable broadcast": broadcastDurable,
+		"status.Read":       readWholeStatus,
+		"Node.Mail":         func(ctx context.Context, n *fabric.Node) error { return errorOf(n.Mail(ctx)) },
+	} {
+		natstest.RunBubble(t, name+"/handover", func(t *testing.T, s *natstest.Server) {
+			c := newOutageCell(t, s, leaderlessFor(400*time.Millisecond, listing)).withMail()
+			natstest.Check(t, call(c.begin(), c.a))
+		})
+		natstest.RunBubble(t, name+"/no quorum", func(t *testing.T, s *natstest.Server) {
+			c := newOutageCell(t, s, leaderlessFor(2*outageCallTimeout, listing)).withMail()
+			ctx := c.begin()
+			if err := call(ctx, c.a); err == nil || ctx.Err() != nil {
+				t.Errorf("got %v after %v, want an error before the deadline", err, time.Since(c.began))
+			}
+		})
+	}
+}
+
+func broadcastDurable(ctx context.Context, n *fabric.Node) error {
+	return n.SendMsg(ctx, &fabric.Message{To: fabric.Everyone, Mode: fabric.Durable})
+}
+
+// readWholeStatus also fails if a part of the status is missing, which status.Read tolerates.
+func readWholeStatus(ctx context.Context, n *fabric.Node) error {
+	f, err := status.Read(ctx, status.Config{Node: n})
+	if err != nil || len(f.Unread) == 0 {
+		return err
+	}
+
+	unread := fmt.Sprint(f.Unread) // it has only the text of each error
+	if strings.Contains(unread, context.DeadlineExceeded.Error()) {
+		return fmt.Errorf("%w: %s", context.DeadlineExceeded, unread)
+	}
+	return errors.New(unread)
 }
