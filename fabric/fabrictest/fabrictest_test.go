@@ -167,3 +167,26 @@ func TestFaultsNeedARunningNode(t *testing.T) {
 		t.Errorf("the errors are %q, want one for each misuse", fake.errors)
 	}
 }
+
+// The server checks the age of a stream's messages when the stream is updated, and when one expires.
+func TestMaxAgeFollowsFakeTime(t *testing.T) {
+	fabrictest.FakeTime(t, func(t *testing.T) {
+		js := fabrictest.New(t).JetStream()
+		cfg := jetstream.StreamConfig{Name: "ORDERS", MaxAge: time.Minute}
+		stream := natstest.Must(js.CreateOrUpdateStream(t.Context(), cfg))(t)
+		checkMessages := func(when string, want uint64) {
+			t.Helper()
+			if got := natstest.Must(stream.Info(t.Context()))(t).State.Msgs; got != want {
+				t.Errorf("%s, the stream has %d messages, want %d", when, got, want)
+			}
+		}
+		natstest.Must(js.Publish(t.Context(), "ORDERS", nil))(t)
+		time.Sleep(cfg.MaxAge / 2)
+		natstest.Must(js.Publish(t.Context(), "ORDERS", nil))(t)
+
+		natstest.Must(js.CreateOrUpdateStream(t.Context(), cfg))(t)
+		checkMessages("after an update", 2)
+		time.Sleep(cfg.MaxAge/2 + time.Second)
+		checkMessages("after the first message has expired", 1)
+	})
+}
