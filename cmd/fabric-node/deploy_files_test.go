@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -93,4 +94,23 @@ func (d deployment) command(t *testing.T, file string) *proc {
 		p.Env = append(p.Env, name+"="+value)
 	}
 	return p
+}
+
+// A pod is ready until its worker has failed three times, and the probe has then failed three times
+// too. Kubernetes must not count the pod as available before that, or it stops a good one.
+func TestRolloutWaitsForAFailingWorker(t *testing.T) {
+	manifest := readDeployFile(t, workerManifest)
+	seconds := func(pattern string) int {
+		match := regexp.MustCompile(pattern + `: (\d+)`).FindStringSubmatch(manifest)
+		if match == nil {
+			t.Fatalf("%s has no %s", workerManifest, pattern)
+		}
+		return natstest.Must(strconv.Atoi(match[1]))(t)
+	}
+
+	const workerFailsAfter = 10 // seconds, as deploy/README.md says
+	want := 3*workerFailsAfter + 3*seconds(`(?s)readinessProbe:.*?periodSeconds`)
+	if got := seconds(`(?m)^  minReadySeconds`); got < want {
+		t.Errorf("minReadySeconds = %d, want at least %d", got, want)
+	}
 }

@@ -1,5 +1,6 @@
-# Name your images below, remove the resources that you don't need, and run:
-#   kubectl create secret generic nats-login --from-env-file login.env  # with NATS_USER and NATS_PASSWORD
+# Name your images below, and remove the resources that you don't need.
+# Put NATS_USER and NATS_PASSWORD into a file login.env, and run:
+#   kubectl create secret generic nats-login --from-env-file login.env
 #   kubectl apply -k deploy/kubernetes
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
