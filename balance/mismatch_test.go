@@ -24,7 +24,10 @@ func TestMismatchNamesTheSettings(t *testing.T) {
 			tt.member.Group = "g"
 			err := Run(t.Context(), nodeOn(t, s.Link(), "b"), tt.member, untilCanceled)
 			if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), ": "+want+";") {
-				t.Errorf("Run = %v, want ErrMismatch with %q", err, want)
+				t.Fatalf("Run = %v, want ErrMismatch with %q", err, want)
+			}
+			if advice := "stop all members first"; !strings.Contains(err.Error(), advice) {
+				t.Errorf("Run = %v, want the advice %q", err, advice)
 			}
 		})
 	}
