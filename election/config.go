@@ -25,6 +25,9 @@ type Config struct {
 	// context then stays active while Valid returns false, until either the lease is renewed and the term
 	// resumes, or another process ends the term. Use it only for work that fences every effect, or calls
 	// Valid before each one. By default the term ends.
+	//
+	// If a fence refuses a write, return its error. [Election.Lead] then waits up to a lease for
+	// NATS, and campaigns again if the term turns out to be lost.
 	HoldOnSuspend bool
 
 	// Failover says when this node, as a candidate, takes over from a leader that has crashed. The default
