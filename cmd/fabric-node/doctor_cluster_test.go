@@ -33,6 +33,7 @@ func TestDoctorOfFiveServers(t *testing.T) {
 	}
 
 	awaitFixes("--replicas 5", "")
+	untilPrinted(t, "sync_interval: always", "doctor", "-k", "shop") // replicas do not replace syncing
 	expect(t, exit.OK, "fabric", "edit", "-k", "shop", "--replicas", "5", "--timeout", "1m")
 	awaitFixes("", "")
 
