@@ -22,16 +22,23 @@ import (
 // unexpiringLease outlasts a test, so that only evidence can remove a member.
 const unexpiringLease = 5 * time.Minute
 
-// A serverLink joins two servers that are not in one cluster. The first stores the bucket.
+// A serverLink joins two servers. Unless they are in one cluster, the first stores the bucket.
 type serverLink struct {
 	addrs   [2]string
 	domain  string
 	proxies []*natstest.Proxy
+	sideOf  func(stream string) int // the index of the server that stores a stream
+}
+
+func startRouteLink(t *testing.T) serverLink {
+	c := natstest.StartSetup(t, 2, natstest.Setup{Proxied: true})
+	proxies := []*natstest.Proxy{c.Route(0, 1), c.Route(1, 0)}
+	return serverLink{addrs: [2]string{c.Addr(0), c.Addr(1)}, proxies: proxies, sideOf: c.LeaderOf}
 }
 
 func startGatewayLink(t *testing.T) serverLink {
 	c := natstest.StartSupercluster(t, 0, 1, 1)
-	return serverLink{addrs: [2]string{c.Addr(0), c.Addr(1)}, proxies: c.Gateways()}
+	return serverLink{addrs: [2]string{c.Addr(0), c.Addr(1)}, proxies: c.Gateways(), sideOf: c.LeaderOf}
 }
 
 func startLeafLink(t *testing.T) serverLink {
@@ -48,7 +55,17 @@ func startLeafLink(t *testing.T) serverLink {
 		o.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: []*url.URL{{Scheme: "nats-leaf", Host: proxy.Addr()}}}}
 	})
 	addr := func(s *natstest.Server) string { return must(url.Parse(s.URL())).Host }
-	return serverLink{addrs: [2]string{addr(hub), addr(leaf)}, domain: "hub", proxies: []*natstest.Proxy{proxy}}
+	return serverLink{
+		addrs: [2]string{addr(hub), addr(leaf)}, domain: "hub", proxies: []*natstest.Proxy{proxy},
+		sideOf: func(string) int { return 0 },
+	}
+}
+
+// limitRate limits each connection of the link to that many bytes a second. 0 removes the limit.
+func (l serverLink) limitRate(bytes int) {
+	for _, p := range l.proxies {
+		p.Rate(bytes)
+	}
 }
 
 // await waits until a request in each direction ends with want.
