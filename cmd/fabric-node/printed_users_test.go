@@ -48,10 +48,11 @@ var userTasks = map[string]userTask{
 		prepare: func(f *securedFabric) { f.createMailbox(f.pid) },
 		offer:   func(f *securedFabric) { f.send(fabric.Message{To: fabric.PID(f.pid), Mode: fabric.Durable}) },
 	},
-	"lock":  {line: "lock migrate -- true", exits: true, shared: true},
-	"lead":  {line: "lead billing -- true", exits: true, shared: true},
-	"job":   {line: "cron '@every 1s' billing -- printenv DONE", shared: true},
-	"group": {line: "balance -p crawl -- sh -c 'printenv DONE; exec sleep 600'", shared: true, inGroup: true},
+	"lock": {line: "lock migrate -- true", exits: true, shared: true},
+	"lead": {line: "lead billing -- true", exits: true, shared: true},
+	"job":  {line: "cron '@every 1s' billing -- printenv DONE", shared: true},
+	// With the default timeout, a failed join would name the subject, and hide a missing warning.
+	"group": {line: "balance --timeout 2m -p crawl -- sh -c 'printenv DONE; exec sleep 600'", shared: true, inGroup: true},
 	"consume": {
 		line: "consume ORDERS -p crawl --key-token 2 -- cat", shared: true, inGroup: true,
 		offer: func(f *securedFabric) { f.publishOrder(workDone) },
@@ -136,7 +137,7 @@ func usersOfGuides(t *testing.T) (rows []printedUser) {
 }
 
 // usersWithoutOneSubject returns a row for each subject of a candidate, with the tasks that use it.
-// A subject that running work keeps using gets a second row, which loses it by a reload.
+// Some subjects that running work keeps using get a second row, which loses them by a reload.
 func usersWithoutOneSubject(t *testing.T) (rows []printedUser) {
 	const api, key, fab = "$JS.API.", "$KV.fab_shop_production.", "fab.shop.production."
 	reader := "ORDERS." + wire.ConsumersOf("shop", "production", "w").Reader(0)

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// maxQuietDenials is how many denied writes cause no warning. The first ones usually belong to a
-	// call that returns the error.
+	// maxQuietDenials is how many denied writes cause no warning. The first ones usually belong to
+	// a call that returns the error.
 	maxQuietDenials = 2
 	// denialWarningInterval is the least time between two warnings.
 	denialWarningInterval = time.Minute
