@@ -7,6 +7,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/streamhold"
 )
 
 func TestStorageLimit(t *testing.T) {
@@ -46,7 +47,7 @@ func TestCapacityCoversReservations(t *testing.T) {
 	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "unlimited"})
 	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "limited", MaxBytes: 1000})
 	natstest.CreateStream(t, js, jetstream.StreamConfig{
-		Name: "held", MaxBytes: 1, Metadata: map[string]string{heldKey: fmt.Sprint("other ", int64(huge))},
+		Name: "held", MaxBytes: 1, Metadata: map[string]string{streamhold.Key: fmt.Sprint("other ", int64(huge))},
 	})
 
 	natstest.Check(t, s.Restart(ctx))

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/servercreds"
+	"github.com/natsfabric/natsfabric/internal/streamcopy"
 )
 
 // SystemUser returns the option to connect as the user "system". path is the servers' Credentials file. An
@@ -141,7 +142,7 @@ func requestRemoval(ctx context.Context, nc *nats.Conn, name, id string) error {
 	var answer struct {
 		Success bool `json:"success"`
 	}
-	err := requestAPI(ctx, nc, server.JSApiRemoveServer, server.JSApiMetaServerRemoveRequest{Server: name, Peer: id}, &answer)
+	err := streamcopy.Client{Conn: nc}.Request(ctx, "SERVER.REMOVE", server.JSApiMetaServerRemoveRequest{Server: name, Peer: id}, &answer)
 	if err == nil && !answer.Success {
 		err = errors.New("the cluster has not confirmed it")
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 
 	"github.com/natsfabric/natsfabric/internal/atomicfile"
+	"github.com/natsfabric/natsfabric/internal/streamhold"
 )
 
 // stagedSuffix marks the files of a new configuration, which nats-server 2.15.4 renames after it
@@ -82,7 +83,7 @@ func (c storedConfig) reservedBytes() int64 {
 		return 0
 	}
 
-	if bytes, held := parseHold(config.Metadata[heldKey]); held {
+	if bytes, held := streamhold.Parse(config.Metadata[streamhold.Key]); held {
 		return bytes
 	}
 	return max(config.MaxBytes, 0)

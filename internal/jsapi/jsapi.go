@@ -33,6 +33,7 @@ const (
 	NoTier            jetstream.ErrorCode = 10120 // the account has no limits for these replicas
 	TooManyPending    jetstream.ErrorCode = 10121 // MaxAckPending is above the server's limit
 	StreamTooLarge    jetstream.ErrorCode = 10122 // MaxBytes is above the account's limit
+	RestoreNameInUse  jetstream.ErrorCode = 10130 // a stream has the name of the snapshot
 	InactiveThreshold jetstream.ErrorCode = 10153 // InactiveThreshold is above the stream's limit
 	DuplicateInFlight jetstream.ErrorCode = 10158 // a message with this ID is being stored
 	GuardInFlight     jetstream.ErrorCode = 10164 // an earlier write under the guard is in flight

@@ -1,4 +1,4 @@
-package embedded
+package streamcopy
 
 import (
 	"context"
@@ -7,12 +7,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/jsapi"
 )
 
 func TestRetryPlacementSaysWhyItGaveUp(t *testing.T) {
-	refusal := &jetstream.APIError{ErrorCode: jetstream.ErrorCode(server.JSClusterNoPeersErrF)}
+	refusal := &jetstream.APIError{ErrorCode: jsapi.NoPeers}
 	for _, timeout := range []time.Duration{placementTimeout / 2, 2 * placementTimeout} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), timeout)
