@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"strconv"
+	"strings"
 
 	"github.com/natsfabric/natsfabric/internal/names"
 )
@@ -32,6 +33,16 @@ func (c Consumers) Reader(n int) string { return c.prefix + "r" + strconv.Itoa(n
 // Counter returns name n, from 0, of the consumers that count how far a group is behind. A process that counts need not
 // hold its PID.
 func (c Consumers) Counter(n int) string { return c.prefix + "c" + strconv.Itoa(n) }
+
+// IsGroupConsumer reports whether name has the form of a Reader or a Counter.
+func IsGroupConsumer(name string) bool {
+	parts := strings.Split(name, "-")
+	if len(parts) != 3 || parts[0] != "fab" {
+		return false
+	}
+	kind := strings.TrimRight(parts[2], "0123456789")
+	return kind != parts[2] && (kind == "r" || kind == "c")
+}
 
 // Needs returns the subjects that the PID publishes to in order to use a stream. api is the prefix of JetStream's API.
 // count suffices to see how far a group is behind. A member of a group also needs read.
