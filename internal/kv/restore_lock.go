@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -22,8 +23,9 @@ const (
 	RestoreFix     = "if that restore was interrupted, run it again"
 )
 
-// ErrRestoring means that a restore is in progress or was interrupted.
-var ErrRestoring = errors.New(RestoreProblem + "; " + RestoreFix)
+// ErrRestoring means that a restore is in progress or was interrupted. It wraps a [*ForeignError],
+// so that all releases treat the lock alike.
+var ErrRestoring = errdefs.Sentinel(RestoreProblem+"; "+RestoreFix, &ForeignError{Key: bucketkey.Open})
 
 // IsRestoreLock reports whether e, the record of [bucketkey.Open], is that of a restore.
 func IsRestoreLock(e Entry) bool { return string(e.Value) == RestoreLockValue }

@@ -8,15 +8,14 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
-)
 
-// diskLimitedKey is the metadata key with which package embedded marks a stream that is on hold.
-const diskLimitedKey = "natsfabric_held"
+	"github.com/natsfabric/natsfabric/internal/streamhold"
+)
 
 // OnHold reports whether an embedded server has lowered a stream's size limit to its current size,
 // because the disk is nearly full.
 func OnHold(cfg jetstream.StreamConfig) bool {
-	_, held := cfg.Metadata[diskLimitedKey]
+	_, held := cfg.Metadata[streamhold.Key]
 	return held
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/streamhold"
 )
 
 func TestRefusalNamesAHold(t *testing.T) {
@@ -20,7 +21,7 @@ func TestRefusalNamesAHold(t *testing.T) {
 		for _, held := range []bool{false, true, false} {
 			cfg.Metadata = nil
 			if held {
-				cfg.Metadata = map[string]string{diskLimitedKey: "server 1048576"}
+				cfg.Metadata = map[string]string{streamhold.Key: "server 1048576"}
 			}
 			natstest.UpdateStream(t, js, cfg)
 			time.Sleep(holdCacheTTL)
