@@ -3,7 +3,6 @@ package backup
 import (
 	"archive/zip"
 	"bufio"
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -51,8 +50,11 @@ func (w *fileWriter) add(s *Stream, m streamcopy.Message) (err error) {
 	if err != nil {
 		return err
 	}
+	if s.Messages == 0 {
+		s.FirstSeq = m.Seq
+		s.FirstTime = m.Time.UTC()
+	}
 	s.Messages++
-	s.FirstSeq = cmp.Or(s.FirstSeq, m.Seq)
 	s.LastSeq = m.Seq
 	s.LastTime = m.Time.UTC()
 	_, err = w.part.Write(w.record)

@@ -46,11 +46,14 @@ type Stream struct {
 	Config  streamcopy.Config `json:"config"`
 	// Consumers have their positions from before any message was copied, so they skip nothing.
 	Consumers []streamcopy.Consumer `json:"consumers"`
-	Messages  uint64                `json:"messages"`  // including those that a later one replaces
-	FirstSeq  uint64                `json:"first_seq"` // of the first message, or 0
-	LastSeq   uint64                `json:"last_seq"`  // up to which the stream is copied
-	LastTime  time.Time             `json:"last_time"` // of the last message
-	Parts     []string              `json:"parts"`     // the entries with the messages, in order
+	Messages  uint64                `json:"messages"`   // including those that a later one replaces
+	FirstSeq  uint64                `json:"first_seq"`  // of the first message, or 0
+	FirstTime time.Time             `json:"first_time"` // of the same
+	LastSeq   uint64                `json:"last_seq"`   // up to which the stream is copied
+	LastTime  time.Time             `json:"last_time"`  // of the last message
+	Parts     []string              `json:"parts"`      // the entries with the messages, in order
+	// LiveSeq is the first sequence that the stream still had when its copy ended.
+	LiveSeq uint64 `json:"live_seq"`
 }
 
 // Stream returns the named stream, or nil.
@@ -67,11 +70,32 @@ func (m *Manifest) Stream(name string) *Stream {
 func (m *Manifest) continues(old *Manifest) bool {
 	for _, before := range old.Streams {
 		now := m.Stream(before.Name)
-		if now == nil || !now.Created.Equal(before.Created) || now.LastSeq < before.LastSeq {
+		if now == nil {
+			return false
+		}
+		state := streamcopy.State{Messages: now.Messages, FirstSeq: now.FirstSeq, FirstTime: now.FirstTime, LastSeq: now.LastSeq}
+		if !before.survivesAs(streamcopy.StreamInfo{Created: now.Created, State: state}) {
 			return false
 		}
 	}
 	return true
+}
+
+// survivesAs reports whether now is the saved stream, and was neither recreated nor rolled back.
+func (s *Stream) survivesAs(now streamcopy.StreamInfo) bool {
+	if !now.Created.Equal(s.Created) || now.State.LastSeq < s.LastSeq {
+		return false
+	}
+	allNewer := s.Messages > 0 && now.State.Messages > 0 && now.State.FirstTime.After(s.LastTime)
+	if !allNewer {
+		return true
+	}
+
+	// If a stream's only replica loses its disk, the cluster recreates it with the old creation
+	// time, and uses its sequences again. A bucket may have skipped those since, but would have
+	// kept old records, such as the one that opens it.
+	_, _, isBucket := names.SpaceOfBucketStream(s.Name)
+	return !isBucket && now.State.FirstSeq > s.LastSeq
 }
 
 func (m *Manifest) validate() error {

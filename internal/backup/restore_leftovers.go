@@ -4,9 +4,9 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
@@ -15,6 +15,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/progress"
 	"github.com/natsfabric/natsfabric/internal/streamcopy"
 )
+
+// inTheWaySection has the steps for data that a message must not advise deleting.
+const inTheWaySection = `"A fabric that is in the way" in docs/reference/backups.md`
 
 // findLeftovers sets leftovers and alreadyCopied. The error wraps [ErrExists] if any other stream
 // is in the way.
@@ -25,32 +28,52 @@ func (r *restore) findLeftovers(ctx context.Context) error {
 	}
 
 	r.leftovers = nil
-	var conflicts []string
+	var conflicts []error
 	for _, s := range r.streams {
 		if !slices.Contains(existing, s.Name) {
 			continue
 		}
-		info, kind, err := r.Client.Inspect(ctx, s.Name, streamcopy.Restore)
+		info, kind, err := r.inspect(ctx, s.Name)
 		progress.Report(ctx)
 		switch {
 		case err != nil:
 			return fmt.Errorf("stream %s: %w", s.Name, err)
 		case r.isLeftover(info, kind):
 			r.leftovers = append(r.leftovers, s.Name)
+		case r.file.isBucket(s) && streamcopy.Restore.CompleteVersion(info.Config) == r.version():
+			r.alreadyCopied = true
+			return nil
 		case r.file.isBucket(s):
-			return r.checkUsedBucket(ctx, info)
+			return r.explainExistingFabric(ctx, info)
 		default:
-			conflicts = append(conflicts, r.describeConflict(s, info, kind))
+			conflicts = append(conflicts, fmt.Errorf("%w, and %s", ErrExists, r.describeConflict(s, info, kind)))
 		}
 	}
 	if len(conflicts) > 0 {
-		return fmt.Errorf("%w:\n%s", ErrExists, strings.Join(conflicts, "\n"))
+		return errors.Join(conflicts...)
 	}
 
 	if slices.Contains(existing, r.probeName()) {
 		return r.Client.DeleteStream(ctx, r.probeName())
 	}
 	return nil
+}
+
+// inspect counts the bucket as unused for as long as it is locked. A process that was not stopped
+// can write a report to it, but holds no lease with which it could store data.
+func (r *restore) inspect(ctx context.Context, name string) (streamcopy.StreamInfo, streamcopy.Kind, error) {
+	info, kind, err := r.Client.Inspect(ctx, name, streamcopy.Restore)
+	if err != nil || kind != streamcopy.UsedCopy || name != r.streams[0].Name {
+		return info, kind, err
+	}
+	err = retryRead(ctx, func(ctx context.Context) error {
+		opening, err := newBucket(r.Client, r.file.Bucket).Get(ctx, bucketkey.Open)
+		if kv.IsRestoreLock(opening) {
+			kind = streamcopy.UnusedCopy
+		}
+		return err
+	})
+	return info, kind, err
 }
 
 // isLeftover reports whether a stream has nothing that the restore does not create again.
@@ -67,7 +90,7 @@ func (r *restore) isLeftover(info streamcopy.StreamInfo, kind streamcopy.Kind) b
 
 // deleteLeftover checks a copy again before it deletes it, because a client may have published.
 func (r *restore) deleteLeftover(ctx context.Context, name string) error {
-	info, kind, err := r.Client.Inspect(ctx, name, streamcopy.Restore)
+	info, kind, err := r.inspect(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -77,29 +100,12 @@ func (r *restore) deleteLeftover(ctx context.Context, name string) error {
 	return r.Client.DeleteStream(ctx, name)
 }
 
-// checkUsedBucket returns an error, unless this backup was restored to the bucket and only the
-// last steps are missing.
-func (r *restore) checkUsedBucket(ctx context.Context, info streamcopy.StreamInfo) error {
-	var opening kv.Entry
-	err := retryRead(ctx, func(ctx context.Context) (err error) {
-		opening, err = newBucket(r.Client, r.file.Bucket).Get(ctx, bucketkey.Open)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	if streamcopy.Restore.CompleteVersion(info.Config) == r.version() && !kv.IsRestoreLock(opening) {
-		r.alreadyCopied = true
-		return nil
-	}
-	return r.explainExistingFabric(ctx, info)
-}
-
 // explainExistingFabric advises a deletion only if all of the fabric is younger than the backup. A
 // move or a migration gives the original a new bucket, but its history or its records stay old.
 func (r *restore) explainExistingFabric(ctx context.Context, bucket streamcopy.StreamInfo) error {
-	if bucket.Created.Equal(r.streams[0].Created) {
-		return fmt.Errorf("%w, and these servers still have the fabric from which the backup was made; for a drill, name another server", ErrExists)
+	if r.streams[0].survivesAs(bucket) {
+		return fmt.Errorf("%w, and these servers still have the fabric from which the backup was made; for a drill, name another server, "+
+			"and otherwise see %s", ErrExists, inTheWaySection)
 	}
 
 	for _, name := range names.Streams(r.file.Bucket) {
@@ -110,9 +116,9 @@ func (r *restore) explainExistingFabric(ctx context.Context, bucket streamcopy.S
 		if err != nil {
 			return fmt.Errorf("stream %s: %w", name, err)
 		}
-		if r.predatesBackup(info) {
+		if info.Created.Before(r.file.Time) || r.hasOlderMessages(info) {
 			return fmt.Errorf("%w, and the fabric on these servers may be the original or an earlier restore, because its stream %s is older than the backup; "+
-				"for a drill, name another server, and otherwise see \"A fabric that is in the way\" in docs/reference/backups.md", ErrExists, name)
+				"for a drill, name another server, and otherwise see "+inTheWaySection, ErrExists, name)
 		}
 	}
 	return fmt.Errorf("%w, and these servers have had a fabric of this name since %s; if your processes have recreated it after a loss, "+
@@ -120,8 +126,9 @@ func (r *restore) explainExistingFabric(ctx context.Context, bucket streamcopy.S
 		ErrExists, bucket.Created.UTC().Format(time.RFC3339), r.Advice.Command("fabric delete"))
 }
 
-func (r *restore) predatesBackup(info streamcopy.StreamInfo) bool {
-	return info.Created.Before(r.file.Time) || info.State.Messages > 0 && info.State.FirstTime.Before(r.file.Time)
+// hasOlderMessages reports whether a stream has messages from before the backup.
+func (r *restore) hasOlderMessages(info streamcopy.StreamInfo) bool {
+	return info.State.Messages > 0 && info.State.FirstTime.Before(r.file.Time)
 }
 
 func (r *restore) describeConflict(s *Stream, info streamcopy.StreamInfo, kind streamcopy.Kind) string {
@@ -130,8 +137,11 @@ func (r *restore) describeConflict(s *Stream, info streamcopy.StreamInfo, kind s
 	case kind == streamcopy.UsedCopy:
 		return fmt.Sprintf("stream %s is from an unfinished restore, and has received messages since, from clients or from its own schedules; "+
 			"stop its publishers, save the new messages that you need, and delete it: %s", s.Name, remove)
-	case info.Created.Equal(s.Created), r.predatesBackup(info):
+	case s.survivesAs(info):
 		return fmt.Sprintf("stream %s has survived, with %d messages; name it with --keep", s.Name, info.State.Messages)
+	case r.hasOlderMessages(info):
+		return fmt.Sprintf("stream %s was copied or rolled back, and has %d messages where the backup has %d; name it with --keep, "+
+			"or see "+inTheWaySection, s.Name, info.State.Messages, s.Messages)
 	}
 	return fmt.Sprintf("stream %s was recreated, and has %d messages; name it with --keep to do without the %d saved ones, or delete it and its messages: %s",
 		s.Name, info.State.Messages, s.Messages, remove)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
@@ -25,7 +24,12 @@ const (
 
 // ErrRestoring means that a restore is in progress or was interrupted. It wraps a [*ForeignError],
 // so that all releases treat the lock alike.
-var ErrRestoring = errdefs.Sentinel(RestoreProblem+"; "+RestoreFix, &ForeignError{Key: bucketkey.Open})
+var ErrRestoring error = restoringError{}
+
+type restoringError struct{}
+
+func (restoringError) Error() string { return RestoreProblem + "; " + RestoreFix }
+func (restoringError) Unwrap() error { return &ForeignError{Key: bucketkey.Open} }
 
 // IsRestoreLock reports whether e, the record of [bucketkey.Open], is that of a restore.
 func IsRestoreLock(e Entry) bool { return string(e.Value) == RestoreLockValue }

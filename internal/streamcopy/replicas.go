@@ -17,6 +17,20 @@ import (
 // request for that after 5 s.
 const assignmentTimeout = 10 * time.Second
 
+// ProbeReplicas creates an empty stream, waits for its replicas, and deletes it. Only the system
+// account can count the servers, and a cluster still places replicas on one that has just crashed.
+func (c Client) ProbeReplicas(ctx context.Context, name string, replicas int) error {
+	limited, cancel := context.WithTimeout(ctx, 2*placementTimeout)
+	defer cancel()
+	config := jetstream.StreamConfig{Name: name, Replicas: replicas, MaxBytes: 1024} // an account may require a size
+	err := retryPlacement(limited, func() error { return c.Retry(limited, "STREAM.CREATE."+name, config, nil) })
+	if err == nil {
+		_, _, err = c.awaitReplicas(limited, name, replicas, nil)
+	}
+	progress.Report(ctx)
+	return cmp.Or(err, c.DeleteStream(ctx, name))
+}
+
 // replicate scales a stream that was just created from a snapshot, and returns its consumers.
 func (c Client) replicate(ctx context.Context, cp Copy) ([]Consumer, error) {
 	// A cluster confirms a restore before it has assigned the consumers.

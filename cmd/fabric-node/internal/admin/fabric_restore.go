@@ -67,7 +67,7 @@ func (f restoreFlags) run(ctx context.Context, a *cli.App, path string) error {
 		return &exit.Error{Code: exit.Usage, Err: fmt.Errorf("%s: %w", path, err), Hint: "name another file that fabric backup has written, or copy this one again"}
 	}
 	if f.check {
-		err = file.CheckLevel()
+		err = file.Check(f.keep)
 	} else {
 		err = f.restore(ctx, a, file)
 	}
