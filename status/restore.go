@@ -7,7 +7,8 @@ import "github.com/natsfabric/natsfabric/internal/kv"
 const CodeRestoreUnfinished Code = "restore_unfinished"
 
 // reportUnfinishedRestore takes the place of all other checks. The records show the time of the
-// backup, and some may be missing, so their advice would mislead. The saved members cannot be running.
+// backup, and some may be missing, so their advice would mislead. The saved members cannot be
+// running.
 func (f *Fabric) reportUnfinishedRestore() {
 	f.Members = []Member{}
 	p := Problem{Severity: Critical, Fix: kv.RestoreFix + ": " + f.command("fabric restore FILE")}

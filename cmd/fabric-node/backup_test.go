@@ -27,7 +27,7 @@ func onShop(t *testing.T, want int, url, line string, more ...string) outcome {
 func TestBackupAndRestore(t *testing.T) {
 	natstest.Medium(t)
 	t.Parallel()
-	old, fresh := serverWith(t, ""), serverWith(t, "")
+	old, fresh := natstest.Start(t).URL(), natstest.Start(t).URL()
 	file := filepath.Join(t.TempDir(), "shop.zip")
 	onShop(t, exit.NotFound, old, "fabric backup", file)
 
@@ -95,6 +95,6 @@ func TestMigrateWarnsOfSources(t *testing.T) {
 	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "ALL", Sources: []*jetstream.StreamSource{{Name: "ORDERS"}}})
 	old.Stop()
 
-	expect(t, exit.OK, "server", "migrate", "--from", old.StoreDir(), "--replicas", "1", "-s", serverWith(t, "")).
+	expect(t, exit.OK, "server", "migrate", "--from", old.StoreDir(), "--replicas", "1", "-s", natstest.Start(t).URL()).
 		stderr("stream ALL has sources").nowhere("history has sources")
 }

@@ -55,7 +55,7 @@ type consumer struct {
 type pull struct {
 	reply     string // differs for each pull, because the status of an earlier one can arrive late
 	messages  int    // that may still arrive; 0 once the pull has ended
-	bytes     int    // the same; 0 for a pull without this limit
+	bytes     int    // the same; without this limit it begins at 0, and becomes negative
 	delivered bool
 }
 

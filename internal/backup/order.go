@@ -13,8 +13,8 @@ type copyOrder struct {
 	// cycle names a stream that would have to be copied before itself, or is empty.
 	cycle string
 
-	// progress has the bucket, and then the streams that store a position in another stream: outputs
-	// of groups, mirrors, and streams with sources. The end of a chain comes first.
+	// progress has the bucket, and then the streams that store a position in another stream:
+	// outputs of groups, mirrors, and streams with sources. The end of a chain comes first.
 	progress []*Stream
 	// queues has the streams in which a message's absence says that it was handled, such as mail.
 	queues []*Stream
@@ -60,7 +60,7 @@ func newCopyOrder(streams []*Stream, inputs map[string][]string) (o copyOrder) {
 		visit(s.Name)
 	}
 
-	o.progress = []*Stream{o.originsFirst[0]}
+	o.progress = []*Stream{o.originsFirst[0]} // the bucket is visited first, and follows nothing
 	for _, s := range slices.Backward(o.originsFirst[1:]) {
 		switch {
 		case s.Config.IsQueue():

@@ -1,6 +1,7 @@
 package backup
 
-// This file decides which existing streams a restore may delete, and what it advises for the others.
+// This file decides which existing streams a restore may delete, and what it advises for the
+// others.
 
 import (
 	"context"
@@ -20,7 +21,7 @@ import (
 const inTheWaySection = `"A fabric that is in the way" in docs/reference/backups.md`
 
 // findLeftovers sets leftovers and alreadyCopied. The error wraps [ErrExists] if any other stream
-// is in the way.
+// is in the way. Otherwise it deletes the empty probe that an interrupted check may have left.
 func (r *restore) findLeftovers(ctx context.Context) error {
 	existing, err := r.Client.ListStreams(ctx)
 	if err != nil {

@@ -77,7 +77,7 @@ func TestRestoreInterruptedAtEachStep(t *testing.T) {
 				if s.refusesJoins() {
 					refusals++
 					if step%2 == 1 { // a process that was not stopped
-						s.publish(f.keyPrefix()+"n.old.consume.g", "report", nil)
+						s.publish(kv.StoredPrefix(f.Bucket)+"n.old.consume.g", "report", nil)
 					}
 				}
 			}

@@ -41,6 +41,14 @@ const (
 	BatchTooLarge     jetstream.ErrorCode = 10199 // an atomic batch has too many messages
 )
 
+// Prefix returns the start of the API's subjects in a domain, or in the server's own if that is "".
+func Prefix(domain string) string {
+	if domain == "" {
+		return jetstream.DefaultAPIPrefix
+	}
+	return "$JS." + domain + ".API."
+}
+
 // HasCode reports whether err wraps an error response of JetStream with one of the codes.
 func HasCode(err error, codes ...jetstream.ErrorCode) bool {
 	e, ok := errors.AsType[*jetstream.APIError](err)

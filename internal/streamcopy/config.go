@@ -74,7 +74,8 @@ func (c Config) metadata(key string) string {
 	return Config(metadata).Text(key)
 }
 
-// setMetadata removes the key if value is empty. It replaces the inner map, which clones of c share.
+// setMetadata removes the key if value is empty. It replaces the inner map, which clones of c
+// share.
 func (c Config) setMetadata(key, value string) {
 	old, _ := c["metadata"].(map[string]any)
 	metadata := map[string]any{}

@@ -101,7 +101,7 @@ func (f restoreFlags) restore(ctx context.Context, a *cli.App, file *backup.File
 		Warn:     a.NoteEvenIfQuiet,
 		Note:     a.Note,
 	}
-	if err := to.Check(file); err != nil {
+	if err := to.CheckFile(file); err != nil {
 		return err
 	}
 
