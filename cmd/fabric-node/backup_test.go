@@ -85,6 +85,15 @@ func TestBackupNeedsTheDocumentedPermissions(t *testing.T) {
 	onShop(t, exit.Connect, "nats://backup:p@"+addr, "fabric restore", file).stderr("unrestricted user")
 }
 
+// nats.go would use the URL's login for both connections, and so reach the wrong account.
+func TestBackupRefusesAControlUserBesideALoginInTheURL(t *testing.T) {
+	t.Setenv("FABRIC_CONTROL_USER", "ops.ctl")
+	t.Setenv("FABRIC_CONTROL_PASSWORD", "p")
+	url := strings.Replace(natstest.Start(t).URL(), "//", "//ops:p@", 1)
+	expect(t, exit.Usage, "fabric", "backup", "-k", "t", "-s", url, "-")
+	expect(t, exit.Usage, "fabric", "restore", "-k", "t", "-s", url, "../../tests/testdata/backup-format1.zip").nowhere("has not finished")
+}
+
 func TestMigrateWarnsOfSources(t *testing.T) {
 	natstest.Medium(t)
 	t.Parallel()

@@ -70,8 +70,7 @@ func AwaitUnlisted(ctx context.Context, attempt int, err error) bool {
 	if !jsapi.HasCode(err, jsapi.RestoreNameInUse) || attempt == maxCopyAttempts {
 		return false
 	}
-	pause.For(ctx, firstReplyTimeout) // if ctx ends, the next attempt returns its error
-	return true
+	return pause.For(ctx, firstReplyTimeout) == nil
 }
 
 // SourcesWarning returns the warning about a stream that has sources, if it or one of them was

@@ -28,7 +28,10 @@ func (c Client) ProbeReplicas(ctx context.Context, name string, replicas int) er
 		_, _, err = c.awaitReplicas(limited, name, replicas, nil)
 	}
 	progress.Report(ctx)
-	return cmp.Or(err, c.DeleteStream(ctx, name))
+
+	cleanup, cancelCleanup := context.WithTimeout(context.WithoutCancel(ctx), placementTimeout)
+	defer cancelCleanup()
+	return cmp.Or(err, c.DeleteStream(cleanup, name))
 }
 
 // replicate scales a stream that was just created from a snapshot, and returns its consumers.

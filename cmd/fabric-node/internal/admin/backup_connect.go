@@ -17,6 +17,9 @@ import (
 
 // withStreamClient calls f with a client of the bucket's JetStream, which does not reconnect.
 func withStreamClient(ctx context.Context, a *cli.App, f func(streamcopy.Client) error) error {
+	if err := a.CheckLogin(ctx); err != nil { // contradictory logins would reach the wrong account
+		return err
+	}
 	return a.WithStatusConfig(ctx, false, func(cfg status.Config) error {
 		return f(streamcopy.Client{Conn: cmp.Or(cfg.Control, cfg.Conn), Domain: cfg.Domain})
 	})
