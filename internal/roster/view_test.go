@@ -180,3 +180,27 @@ func FuzzView(f *testing.F) {
 		}
 	})
 }
+
+func TestMassLeaveIsNoFailure(t *testing.T) {
+	var join, leave announcement
+	for i := range 2 * maxDepartures {
+		pid := fmt.Sprint(i)
+		join.Set = append(join.Set, &Member{PID: pid, Inc: 1})
+		leave.Gone = append(leave.Gone, Departure{PID: pid, Inc: 1, Failed: i%10 == 0})
+	}
+	full := new(View).apply(join)
+	empty := full.apply(leave)
+
+	for name, v := range map[string]*View{"the next view": empty, "a later view": empty.apply(announcement{})} {
+		var got []Departure
+		for step := range Steps(full, v, nil) {
+			got = append(got, step.Departure)
+		}
+		if !slices.Equal(got, leave.Gone) {
+			t.Errorf("%s reports %v, want %v", name, got, leave.Gone)
+		}
+		if len(v.Gone) != maxDepartures {
+			t.Errorf("%s stores %d departures, want %d as in every release", name, len(v.Gone), maxDepartures)
+		}
+	}
+}
