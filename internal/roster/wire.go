@@ -41,8 +41,8 @@ func (a announcement) encode() []byte {
 			b = appendString(appendString(b, k), v)
 		}
 		b = append(b, bitIf(m.NoInbox, 1)|byte(min(max(m.Level-1, 0), 63))<<1|bitIf(m.OwnOnly, 128))
-		b = appendAsk(b, m.Request)
-		b = appendGiven(b, m.Assignment)
+		b = appendRequest(b, m.Request)
+		b = appendAssignment(b, m.Assignment)
 	}
 	b = binary.AppendUvarint(b, uint64(len(a.Gone)))
 	for _, d := range a.Gone {
@@ -54,7 +54,7 @@ func (a announcement) encode() []byte {
 	for pid, inc := range a.Suspects {
 		b = binary.AppendUvarint(appendString(b, pid), inc)
 	}
-	if !a.hasUnknownFields() {
+	if !a.hasReports() {
 		return b
 	}
 	for _, m := range a.Set {
@@ -63,13 +63,14 @@ func (a announcement) encode() []byte {
 	return b
 }
 
-// hasUnknownFields reports whether a member has fields of a later level. Otherwise the announcement ends after the suspects.
-func (a announcement) hasUnknownFields() bool {
+// hasReports reports whether a member has the field More, as nearly every member of a fabric does.
+// Otherwise the announcement ends after the suspects.
+func (a announcement) hasReports() bool {
 	return slices.ContainsFunc(a.Set, func(m *Member) bool { return len(m.More) > 0 })
 }
 
-// appendAsk and appendGiven encode the zero value, which most members have, as one byte.
-func appendAsk(b []byte, a Request) []byte {
+// appendRequest and appendAssignment encode the zero value, which most members have, as one byte.
+func appendRequest(b []byte, a Request) []byte {
 	if a == (Request{}) {
 		return append(b, 0)
 	}
@@ -80,7 +81,7 @@ func appendAsk(b []byte, a Request) []byte {
 	return binary.AppendUvarint(appendString(appendString(b, a.Zone), a.Kind), a.Membership)
 }
 
-func appendGiven(b []byte, g Assignment) []byte {
+func appendAssignment(b []byte, g Assignment) []byte {
 	if g == (Assignment{}) {
 		return append(b, 0)
 	}
@@ -139,7 +140,7 @@ func decodeAnnouncement(data []byte) (a announcement, err error) {
 		if lvl := flags >> 1 & 63; lvl > 0 {
 			m.Level = 1 + int(lvl)
 		}
-		m.Request, m.Assignment = r.ask(), r.given()
+		m.Request, m.Assignment = r.request(), r.assignment()
 	}
 	if n := r.count(4); n > 0 {
 		a.Gone = make([]Departure, n)
@@ -188,7 +189,7 @@ func (r *wireReader) readReports(members []*Member) {
 	}
 }
 
-func (r *wireReader) ask() (a Request) {
+func (r *wireReader) request() (a Request) {
 	if flags := r.byte(); flags != 0 {
 		a = Request{Passive: flags&2 != 0, Idle: flags&4 != 0}
 		a.Workers = r.int32()
@@ -201,7 +202,7 @@ func (r *wireReader) ask() (a Request) {
 	return a
 }
 
-func (r *wireReader) given() (g Assignment) {
+func (r *wireReader) assignment() (g Assignment) {
 	if flags := r.byte(); flags != 0 {
 		g.Away = flags&2 != 0
 		g.Refused = flags&4 != 0
