@@ -265,7 +265,7 @@ func TestPlanFixedPartitions(t *testing.T) {
 		{PID: "a", Inc: 1, Request: roster.Request{Workers: 1, Kind: k, Parts: 32}},
 		{PID: "b", Inc: 2, Request: roster.Request{Workers: 1, Kind: k, Parts: 8}},
 	}}
-	viewPlanner{fixedPartitions: 8}.plan(&roster.View{}, next)
+	viewPlanner{coordinator: coordinatorSettings{kind: k, partitions: 8, fixed: true}}.plan(&roster.View{}, next)
 	if a, b := next.Members[0], next.Members[1]; next.Units != 8 || !a.Refused || b.Slots != "0-7" {
 		t.Errorf("the group has %d partitions, and the members %+v and %+v", next.Units, a, b)
 	}
@@ -281,7 +281,7 @@ func TestPlanRestoresFixedPartitions(t *testing.T) {
 	for ended, want := range map[bool]string{false: "", true: "0-7"} {
 		b := &roster.Member{PID: "b", Inc: 2, Request: roster.Request{Workers: 1, Kind: k, Parts: 8}}
 		next := &roster.View{Epoch: 2, Members: []*roster.Member{b}}
-		viewPlanner{fixedPartitions: 8, ended: map[membershipID]bool{membershipOf(former): ended}}.plan(before, next)
+		viewPlanner{coordinator: coordinatorSettings{kind: k, partitions: 8, fixed: true}, ended: map[membershipID]bool{membershipOf(former): ended}}.plan(before, next)
 		if b.Slots != want || ended && next.Units != 8 {
 			t.Errorf("former holder ended: %v: b has %q of %d partitions, want %q", ended, b.Slots, next.Units, want)
 		}

@@ -65,7 +65,7 @@ func (p *simProc) beginLeave() {
 func (p *simProc) continueLeave() {
 	s := p.s
 	if p.finishing != "" {
-		if s.partitions > 0 {
+		if p.settings.partitions > 0 {
 			p.storeRelease(memberrecord.PartialRelease{Finishing: string(p.finishing)})
 		}
 		return
