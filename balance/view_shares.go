@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/placement"
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
@@ -8,22 +9,24 @@ import (
 // placements returns the placements of all members of v, and the total. The placement of the PID self is
 // marked as the caller's.
 func placements(self string, v *roster.View) (placed []Placed, total int) {
-	if !placement.ParseKind(v.Kind).ListsIndices() {
-		placed, total = assignContiguous(self, workRequestsOf(v))
-	} else {
-		placed, total = make([]Placed, len(v.Members)), v.Units
-		for i, m := range v.Members { // sorted by PID already
-			slots := placement.Set(m.Slots)
-			if m.Idle { // it has indices only if it seems to have crashed
-				slots = ""
-			}
-			placed[i] = placedAt(m.PID, slots)
-			placed[i].Self = m.PID == self
-		}
+	listsIndices := placement.ParseKind(v.Kind).ListsIndices()
+	if listsIndices {
+		total = v.Units
 	}
-	for i := range placed {
-		m := v.Members[i]
-		placed[i].Incarnation, placed[i].Standing = m.Inc, standingOf(m)
+
+	placed = make([]Placed, len(v.Members))
+	for i, m := range v.Members { // sorted by PID already
+		p := Placed{PID: fabric.PID(m.PID), First: -1}
+		switch {
+		case !listsIndices:
+			p.First, p.Workers = placement.NextRange(placement.Workers(m), &total)
+		case !m.Idle: // an idle member has indices only if it seems to have crashed
+			p = placedAt(m.PID, placement.Set(m.Slots))
+		}
+		p.Self = m.PID == self
+		p.Incarnation = m.Inc
+		p.Standing = standingOf(m)
+		placed[i] = p
 	}
 	return placed, total
 }
@@ -45,14 +48,4 @@ func shareInView(self string, v *roster.View) Share {
 	}
 	s.Epoch = v.Epoch
 	return s
-}
-
-// workRequestsOf returns the request of each member of v. A member that may get no work at the moment counts as
-// passive.
-func workRequestsOf(v *roster.View) []workerRequest {
-	wants := make([]workerRequest, len(v.Members))
-	for i, m := range v.Members {
-		wants[i] = workerRequest{m.PID, m.Workers, !placement.Eligible(m)}
-	}
-	return wants
 }

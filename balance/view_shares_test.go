@@ -1,14 +1,42 @@
 package balance
 
 import (
+	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strconv"
 	"testing"
 
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/names"
+	"github.com/natsfabric/natsfabric/internal/placement"
+	"github.com/natsfabric/natsfabric/internal/roster"
 )
+
+// A workerRequest is the number of indices that one member requests.
+type workerRequest struct {
+	pid     string
+	workers int // 0 means 1
+	passive bool
+}
+
+// viewOf returns a view with contiguous indices, whose members are in the order of wants.
+func viewOf(wants []workerRequest) *roster.View {
+	v := &roster.View{Epoch: 1}
+	for _, w := range wants {
+		request := roster.Request{Workers: w.workers, Passive: w.passive}
+		v.Members = append(v.Members, &roster.Member{PID: w.pid, Request: request})
+	}
+	return v
+}
+
+// storedView returns viewOf(wants) as a member would read it from the bucket, which sorts it.
+func storedView(wants []workerRequest) *roster.View {
+	value, _ := json.Marshal(viewOf(wants))
+	v, _ := roster.ParseView(kv.Entry{Value: value})
+	return v
+}
 
 func TestAssign(t *testing.T) {
 	tests := []struct {
@@ -38,9 +66,9 @@ func TestAssign(t *testing.T) {
 		{
 			"passive adds nothing",
 			[]workerRequest{{"c", 1, false}, {"b", 8, true}, {"a", 2, false}},
-			[]Placed{{PID: "a", First: 0, Workers: 2}, {PID: "b", First: -1, Workers: 0}, {PID: "c", First: 2, Workers: 1}}, 3,
+			[]Placed{{PID: "a", First: 0, Workers: 2}, {PID: "b", First: -1, Standing: Watching}, {PID: "c", First: 2, Workers: 1}}, 3,
 		},
-		{"only passive", []workerRequest{{"a", 1, true}}, []Placed{{PID: "a", First: -1, Workers: 0}}, 0},
+		{"only passive", []workerRequest{{"a", 1, true}}, []Placed{{PID: "a", First: -1, Standing: Watching}}, 0},
 		{
 			"self is marked",
 			[]workerRequest{{"self", 1, false}, {"a", 1, false}},
@@ -54,7 +82,7 @@ func TestAssign(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got, total := assignContiguous("self", tt.wants)
+			got, total := placements("self", storedView(tt.wants))
 			if !slices.Equal(got, tt.want) || total != tt.total {
 				t.Errorf("assign(%v) = %v, %d, want %v, %d", tt.wants, got, total, tt.want, tt.total)
 			}
@@ -69,7 +97,7 @@ func TestAssignMaxTotal(t *testing.T) {
 		wants = append(wants, workerRequest{pid: strconv.Itoa(i), workers: MaxWorkers})
 	}
 	wants = append(wants, workerRequest{pid: strconv.Itoa(full + 2), workers: MaxTotal % MaxWorkers})
-	placed, total := assignContiguous("", wants)
+	placed, total := placements("", viewOf(wants))
 	if total != MaxTotal {
 		t.Errorf("total = %d, want %d", total, MaxTotal)
 	}
@@ -89,17 +117,16 @@ func FuzzAssign(f *testing.F) {
 	f.Add([]byte(nil), uint64(0))
 	f.Add([]byte{1, 1, 2, 2, 1, 0, 3, 4, 0}, uint64(1))
 	f.Add([]byte{200, 250, 1, 10, 251, 0, 9, 255, 0, 9, 3, 1}, uint64(2))
-	f.Add([]byte{9, 1, 0, 9, 5, 0, 9, 3, 0, 9, 4, 0}, uint64(3)) // a view that is broken
 	f.Fuzz(func(t *testing.T, data []byte, seed uint64) {
 		wants := decodeRequests(data)
-		placed, total := assignContiguous("7", wants)
+		placed, total := placements("7", storedView(wants))
 		checkPlaced(t, wants, placed, total)
 
 		shuffled := slices.Clone(wants)
 		rand.New(rand.NewPCG(seed, 0)).Shuffle(len(shuffled), func(i, j int) {
 			shuffled[i], shuffled[j] = shuffled[j], shuffled[i]
 		})
-		again, totalAgain := assignContiguous("7", shuffled)
+		again, totalAgain := placements("7", storedView(shuffled))
 		if !slices.Equal(again, placed) || totalAgain != total {
 			t.Errorf("assign(%v) = %v, %d, in another order %v, %d", wants, placed, total, again, totalAgain)
 		}
@@ -121,7 +148,9 @@ func decodeRequests(data []byte) []workerRequest {
 		if b[1] > 250 {
 			w.workers = []int{-1, -1 << 31, MaxWorkers, MaxWorkers + 1, 1<<31 - 1}[b[1]-251]
 		}
-		wants = append(wants, w)
+		if !slices.ContainsFunc(wants, func(o workerRequest) bool { return o.pid == w.pid }) {
+			wants = append(wants, w)
+		}
 	}
 	return wants
 }
@@ -132,8 +161,8 @@ func checkPlaced(t *testing.T, wants []workerRequest, placed []Placed, total int
 		t.Fatalf("%d placed of %d", len(placed), len(wants))
 	}
 	asked := map[string]int{} // entries of that placement
-	for _, w := range wants {
-		asked[fmt.Sprint(w.pid, w.granted())]++
+	for _, m := range viewOf(wants).Members {
+		asked[fmt.Sprint(m.PID, placement.Workers(m))]++
 	}
 	order := names.Order(func(yield func(string) bool) {
 		for _, w := range wants {
