@@ -76,7 +76,7 @@ func (g *Group) Changes(ctx context.Context) iter.Seq2[Change, error] {
 
 // yieldChanges yields the changes from s to next. It returns false if the caller left the loop.
 // incomplete has the members that were last reported with fewer indices than they are due;
-// lead keeps it up to date.
+// yieldChanges keeps it up to date.
 func (s *viewSnapshot) yieldChanges(next *viewSnapshot, incomplete map[fabric.PID]bool, yield func(Change, error) bool) bool {
 	if next.view == s.view {
 		return true
