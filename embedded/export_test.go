@@ -81,3 +81,12 @@ func FailWithFullDisk(s *Server) error {
 
 // AwaitVoterCheck waits until s has compared its cluster's voters with its routes.
 func AwaitVoterCheck(s *Server) { s.current().voters.wg.Wait() }
+
+// StopAtOnce stops the nats-server of s without the seconds of lame duck mode.
+func StopAtOnce(s *Server) { s.current().srv.Shutdown() }
+
+// CountLoadedStreams returns how many streams s has open, whether or not its cluster lists them.
+func CountLoadedStreams(s *Server) int {
+	info, _ := s.current().srv.Jsz(nil)
+	return info.Streams
+}

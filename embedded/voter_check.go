@@ -61,7 +61,7 @@ func (s *Server) countVoters(i *instance) (n int, known bool) {
 	if err != nil {
 		return 0, false
 	}
-	voters, err := readPeerList(stored.metaGroupDir)
+	voters, err := readPeerList(stored.metaGroupDirFor(s.opts))
 	if err != nil {
 		return 0, false
 	}
