@@ -2,7 +2,9 @@ package embedded_test
 
 import (
 	"errors"
+	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
@@ -40,4 +42,25 @@ func TestOnlyASystemUser(t *testing.T) {
 			t.Errorf("%s and another user: an anonymous client gets %v, want %v", text, err, nats.ErrAuthorization)
 		}
 	}
+}
+
+func TestHubWithOnlyASystemUser(t *testing.T) {
+	natstest.Medium(t)
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "credentials.json")
+	startHub := func(systemUser, leafs string) *embedded.Server {
+		text := "accounts { $SYS { users: [{user: " + systemUser + ", password: secret}] } }"
+		return start(t, embedded.Config{Credentials: path, Leafs: leafs, Options: fromConfig(t, text)})
+	}
+	leafs := freeAddrs(t, 2)
+
+	hub := startHub("admin", leafs[0])
+	awaitCluster(t, start(t, embedded.Config{Credentials: path, Hub: leafs[:1]}))
+	asServer := nats.UserInfo("cluster", credentials(t, path)["cluster_password"])
+	if _, err := nats.Connect(hub.Addr(), asServer, nats.Timeout(20*time.Second)); !errors.Is(err, nats.ErrAuthorization) {
+		t.Errorf("a client with the servers' password gets %v, want %v", err, nats.ErrAuthorization)
+	}
+
+	// A user that has the name of the servers' user keeps its password.
+	natstest.Dial(t, startHub("cluster", leafs[1]).Addr(), nats.UserInfo("cluster", "secret"))
 }
