@@ -53,6 +53,10 @@ func TestStartHints(t *testing.T) {
 			embedded.Config{StoreDir: standalone, Listen: routes[0], Routes: routes, Credentials: secrets.Server},
 			"fabric-node server migrate --from " + advice.Quote(standalone) + " --context " + advice.Quote(secrets.Client),
 		},
+		{
+			embedded.Config{StoreDir: filepath.Join(standalone, "jetstream"), Listen: routes[0], Routes: routes},
+			"fabric-node server migrate --from " + advice.Quote(standalone) + " --context",
+		},
 	} {
 		if tt.cfg.Listen == taken && !natstest.CanCluster {
 			continue
