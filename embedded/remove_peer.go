@@ -92,7 +92,8 @@ const removeTimeout = 2 * time.Second
 // you stop a healthy member.
 //
 // RemovePeer needs a majority of the members and an elected leader, and waits for both until ctx ends. It
-// returns an error if no member has the name.
+// returns an error if no member has the name. But after a request has timed out, as it does without
+// a leader, an unknown name counts as removed, because only the reply may have been lost.
 //
 //	system, err := embedded.SystemUser("credentials.json")
 //	...
