@@ -22,8 +22,6 @@ const (
 	toAll = 'B'
 )
 
-const base62 = wire.Base62
-
 const (
 	kindString = 's'
 	kindBytes  = 'b'
@@ -83,7 +81,7 @@ func (c Content) encode(msg any) (kind byte, data []byte, err error) {
 			err = errLossyJSON
 		}
 		if err == nil || !c.Gob {
-			return base62[i], data, err
+			return wire.Base62[i], data, err
 		}
 	}
 	if !c.Gob {
@@ -150,7 +148,7 @@ func (c Content) decode(kind byte, data []byte) (msg any, err error) {
 		err = gob.NewDecoder(bytes.NewReader(data)).Decode(&msg)
 		return msg, err
 	}
-	i := strings.IndexByte(base62, kind)
+	i := strings.IndexByte(wire.Base62, kind)
 	if i < 0 || i >= len(basicTypes) {
 		return nil, fmt.Errorf("%w: kind %q", errType, kind)
 	}
@@ -170,18 +168,14 @@ type envelopeType struct {
 
 // String returns the tag as the Type of a message.
 func (t envelopeType) String() string {
-	n := uint64(t.id)<<1 ^ uint64(t.id>>63)
-	var b [13]byte
-	i := len(b)
-	for ; n > 0; n /= 62 {
-		i--
-		b[i] = base62[n%62]
-	}
-	head := []byte{toOne, t.kind}
+	b := []byte{toOne, t.kind}
 	if t.all {
-		head[0] = toAll
+		b[0] = toAll
 	}
-	return string(append(head, b[i:]...))
+	if t.id != 0 {
+		b = wire.AppendID(b, uint64(t.id)<<1^uint64(t.id>>63))
+	}
+	return string(b)
 }
 
 // parseType parses the result of envelopeType.String. The only other input that it accepts is the empty
@@ -190,16 +184,15 @@ func parseType(s string) (t envelopeType, ok bool) {
 	if s == "" {
 		return envelopeType{kind: kindBytes}, true
 	}
-	if len(s) < 2 || len(s) > 13 || s[0] != toOne && s[0] != toAll || len(s) > 2 && s[2] == '0' {
+	if len(s) < 2 || s[0] != toOne && s[0] != toAll {
 		return envelopeType{}, false
 	}
 	var n uint64
-	for i := 2; i < len(s); i++ {
-		d := strings.IndexByte(base62, s[i])
-		if d < 0 || n > (1<<64-1-uint64(d))/62 {
+	if len(s) > 2 {
+		n, ok = wire.ParseID(s[2:])
+		if !ok {
 			return envelopeType{}, false
 		}
-		n = n*62 + uint64(d)
 	}
 	return envelopeType{s[0] == toAll, s[1], int64(n>>1) ^ -int64(n&1)}, true
 }
