@@ -18,8 +18,9 @@ const (
 	// probe, up to maxProbeInterval.
 	minProbeInterval = 200 * time.Millisecond
 	maxProbeInterval = 2 * time.Second
-	// unreachableTimeout is how long a link keeps trying to reach a process that is in the view while its
-	// probes bounce.
+	// unreachableTimeout is how long probes may bounce before Suspicion.TimedOut is set. That ends
+	// a link whose receiver has never responded. An established link to a member can outlast it,
+	// because the member may only be reconnecting.
 	unreachableTimeout = 10 * time.Second
 	// streamKeepaliveInterval is how often an idle stream probes, to show the reader that the writer is
 	// alive.
