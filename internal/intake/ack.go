@@ -22,6 +22,13 @@ func (l *Link) queueAck() {
 	}
 }
 
+// queueResume schedules an ack that tells a paused sender to retransmit. It does not lock l,
+// because the caller may hold the lock of any link.
+func (l *Link) queueResume() {
+	l.resume.Store(true)
+	l.links.Acks.Add(l)
+}
+
 // updateAck stores the link's current state in its pending ack. It returns false if an ack was already
 // queued, in which case the new state replaces the old one. The caller holds l.mu.
 func (l *Link) updateAck() (first bool) {

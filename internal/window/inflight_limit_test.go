@@ -41,3 +41,28 @@ func TestInflightLimit(t *testing.T) {
 		}
 	}
 }
+
+func TestCeilingFollowsTheReceiver(t *testing.T) {
+	const mib = 1 << 20
+	var l InflightLimit
+	check := func(when string, want uint64) {
+		t.Helper()
+		if got := l.Ceiling(); got != want {
+			t.Errorf("%s, the ceiling is %d, want %d", when, got, want)
+		}
+	}
+	l.Sent(4*mib, time.Now)
+	check("at first", maxInflight)
+	l.Refused()
+	check("after a refusal", 2*mib)
+	for range 30 {
+		l.Refused()
+	}
+	check("after many refusals", ackThreshold)
+
+	l.HandleAck(4*mib, time.Now())
+	check("after an ack", ackThreshold/2+2*mib)
+	l.Sent(mib, time.Now)
+	l.Refused()
+	check("after a refusal by a receiver that has accepted much", 2*mib)
+}
