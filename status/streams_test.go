@@ -355,3 +355,39 @@ func TestResetIsShown(t *testing.T) {
 		o.after(time.Second)
 	})
 }
+
+// The server does not reply to a user who may not read the state of a stream.
+func TestIdleGroupsLeaveTimeForVitals(t *testing.T) {
+	natstest.Long(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const groups = 40 // more than one round of concurrent requests
+		o := newOrderStream(t, s, jetstream.StreamConfig{})
+		node := o.join("a")
+		for i := range groups {
+			cfg := consume.Config{Stream: "ORDERS", Group: fmt.Sprint("g", i), KeyToken: 2, PartitionToken: 3, Partitions: 1}
+			natstest.Must(consume.Join(t.Context(), node, cfg))(t)
+		}
+		o.leave("a")
+		o.publishTo("orders.key.0")
+
+		cfg := o.connectionOnlyConfig()
+		cfg.Ask = time.Second
+		for _, denied := range []bool{false, true} {
+			if denied {
+				s.Intercept("$JS.API.STREAM.INFO.ORDERS", func([]byte) []byte { return nil })
+			}
+			f := natstest.Must(status.Read(natstest.Within(t, 1500*time.Millisecond), cfg))(t)
+			if len(f.Unread) > 0 || f.Member("web").Vitals == nil {
+				t.Errorf("denied %t: %v is unread, want a snapshot with vitals", denied, f.Unread)
+			}
+			if len(f.Streams) != groups {
+				t.Fatalf("denied %t: got %d consumer groups, want %d", denied, len(f.Streams), groups)
+			}
+			for _, got := range f.Streams {
+				if got.BehindUnknown != denied || !denied && got.Behind != 1 {
+					t.Fatalf("denied %t: got %s, want a backlog of 1, or an unknown one if denied", denied, text(t, got))
+				}
+			}
+		}
+	})
+}
