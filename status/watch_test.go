@@ -72,3 +72,21 @@ func TestWatchOfAStream(t *testing.T) {
 		}
 	})
 }
+
+func TestWatchOfAnIdleGroupYieldsOnce(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		c := newTestFabric(t, s, "a")
+		time.Sleep(time.Second)
+
+		snapshots := 0
+		for _, err := range status.Watch(natstest.Within(t, time.Minute), c.connectionOnlyConfig()) {
+			if err == nil {
+				snapshots++
+			}
+		}
+		if snapshots != 1 {
+			t.Errorf("got %d snapshots in an idle minute, want 1", snapshots)
+		}
+	})
+}
