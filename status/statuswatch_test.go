@@ -125,3 +125,39 @@ func TestWatcherWithoutNATS(t *testing.T) {
 		}
 	})
 }
+
+func TestWatcherWithoutViewersShowsThePast(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		lead(t, join(t, s.Link(), "a"), "billing")
+		time.Sleep(5 * time.Second)
+		recorded := time.Now()
+		time.Sleep(time.Second)
+
+		link := s.Link()
+		cfg := status.Config{Conn: s.Connect(link.Options()...), Cluster: "shop"}
+		paused := statuswatch.Start(t.Context(), statuswatch.Config{Fabric: cfg})
+		defer paused.Close()
+		running := statuswatch.Start(t.Context(), statuswatch.Config{Fabric: cfg, Always: true})
+		defer running.Close()
+		time.Sleep(time.Second)
+
+		for name, w := range map[string]*statuswatch.Watcher{"paused": paused, "running": running} {
+			if f, err := w.At(t.Context(), recorded); err != nil || f.Member("a") == nil {
+				t.Errorf("%s, before its start: got %s, %v, want the member a", name, text(t, f), err)
+			}
+			if _, err := w.At(t.Context(), recorded.Add(-time.Hour)); !errors.Is(err, status.ErrNoHistory) {
+				t.Errorf("%s, before the fabric: got %v, want ErrNoHistory", name, err)
+			}
+		}
+
+		link.Cut()
+		cut := time.Now()
+		if _, err := running.At(t.Context(), cut); err != nil || time.Since(cut) > 0 {
+			t.Errorf("from memory in an outage: got %v after %v, want a snapshot at once", err, time.Since(cut))
+		}
+		if _, err := running.At(t.Context(), recorded); err == nil || errors.Is(err, status.ErrNoHistory) {
+			t.Errorf("from the recorder in an outage: got %v, want the error of the outage", err)
+		}
+	})
+}
