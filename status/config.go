@@ -24,8 +24,9 @@ var ErrConfig = errors.New("status: invalid config")
 // Config selects the fabric to read and the connection to use: that of Node, or else Conn. This package
 // closes neither.
 type Config struct {
-	// Node is a node of the fabric. It cannot be combined with Conn, Control, Cluster, Env, PID or Domain.
-	// The node keeps a copy of the elections and groups, so that later reads fetch only their changes.
+	// Node is a node of the fabric. If it is set, Conn must be nil, and Control, Cluster, Env, PID
+	// and Domain are ignored. The node keeps a copy of the elections and groups, so that later
+	// reads fetch only their changes.
 	Node *fabric.Node
 
 	// Conn is a connection for a process that does not join the fabric. If the server enforces permissions,

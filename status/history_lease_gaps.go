@@ -185,22 +185,26 @@ func (b *historyBuilder) applyLapse(p kv.Past) {
 		b.outage = pastOutage{g, p.Stored}
 	}
 	led, why := b.ledBy(r.Inc), "the lease of "+r.PID+" expired"
+
 	// A term that was resigned or taken over before this record arrived really ended when the lease
 	// expired.
-	late := slices.DeleteFunc(slices.Clone(b.recentlyEnded), func(t *term) bool {
-		return t.claim.Inc != r.Inc || !t.began.Before(r.From) || t.ended.Before(r.From.Add(-timeTolerance)) || t.failed && t.ended.Before(r.From.Add(timeTolerance))
+	endedLate := slices.DeleteFunc(slices.Clone(b.recentlyEnded), func(t *term) bool {
+		ledAtExpiry := t.claim.Inc == r.Inc && t.began.Before(r.From) && !t.ended.Before(r.From.Add(-timeTolerance))
+		failedAtExpiry := t.failed && t.ended.Before(r.From.Add(timeTolerance))
+		return !ledAtExpiry || failedAtExpiry
 	})
-	ends := map[termID]time.Time{}
-	for _, t := range late {
-		ends[termID{t.name, t.claim.Term}] = t.ended
+	recordedEnds := map[termID]time.Time{}
+	for _, t := range endedLate {
+		recordedEnds[termID{t.name, t.claim.Term}] = t.ended
 	}
 	b.retract(func(e Event) bool {
-		return e.Type == Leader && e.PID == "" && e.Time.Equal(ends[termID{e.Name, e.Term}])
+		return e.Type == Leader && e.PID == "" && e.Time.Equal(recordedEnds[termID{e.Name, e.Term}])
 	})
-	for _, t := range late {
+	for _, t := range endedLate {
 		b.failTerm(t, earliest(r.From, t.ended), why)
 		led += t.name + " "
 	}
+
 	for _, t := range b.openTermsOf(r.Inc) {
 		switch {
 		case !t.began.Before(r.From):
