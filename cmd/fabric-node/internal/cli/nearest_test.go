@@ -13,3 +13,20 @@ func TestNearestName(t *testing.T) {
 		}
 	}
 }
+
+func TestNearestFabric(t *testing.T) {
+	known := []string{"billing/production", "notifications/dev", "shop/production"}
+	for name, want := range map[string]string{
+		"shpo/production":  "shop/production",
+		"Shop/production":  "shop/production",
+		"shop/prod":        "shop/production",
+		"bill/production":  "billing/production",
+		"test/production":  "",
+		"api/production":   "",
+		"notifications/qa": "",
+	} {
+		if got := NearestFabric(name, known); got != want {
+			t.Errorf("NearestFabric(%q) = %q, want %q", name, got, want)
+		}
+	}
+}
