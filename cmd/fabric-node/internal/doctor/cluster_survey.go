@@ -37,6 +37,12 @@ func (d *doctor) surveyCluster(ctx context.Context, cluster string) clusterSurve
 	return survey
 }
 
+// noteEarlyElections records what a survey means for a bucket with that many replicas.
+func (d *doctor) noteEarlyElections(survey clusterSurvey, copies int) {
+	d.slowElections = copies > 1 && survey.earlyElections <= max(survey.servers, copies)/2
+	d.embeddedCluster = survey.earlyElections > 0
+}
+
 // askServers counts the replies to surveySubject.
 func (d *doctor) askServers(ctx context.Context, cluster string) (survey clusterSurvey) {
 	replies, err := d.ctl.SubscribeSync(d.ctl.NewInbox())

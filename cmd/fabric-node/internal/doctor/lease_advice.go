@@ -3,6 +3,7 @@ package doctor
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
@@ -19,15 +20,28 @@ func (d *doctor) adviseLease(ctx context.Context, living []lease.SessionRecord) 
 			who, shortest = r.PID, r.Lease()
 		}
 	}
-	if !d.slowElections || shortest >= kv.ReplicatedLease {
+	if !d.isShortLease(shortest) {
 		return
 	}
 
-	fix := fmt.Sprintf("use a lease of %v (--ttl, Config.Lease)", kv.ReplicatedLease)
+	fix := longerLeaseFix()
 	if limit, err := d.bucket.ReadMaxLease(ctx); err == nil && limit < kv.ReplicatedLease {
 		fix += "; first, as an admin: " + d.App.Command("fabric edit --lease %v", kv.ReplicatedLease)
 	}
+	d.reportShortLease(who, shortest, fix)
+}
+
+// isShortLease reports whether an election among the servers can outlast a lease.
+func (d *doctor) isShortLease(ttl time.Duration) bool {
+	return d.slowElections && ttl < kv.ReplicatedLease
+}
+
+func longerLeaseFix() string {
+	return fmt.Sprintf("use a lease of %v (--ttl, Config.Lease)", kv.ReplicatedLease)
+}
+
+func (d *doctor) reportShortLease(who string, ttl time.Duration, fix string) {
 	d.Found.add("lease", healthy, fix,
 		"unless the servers hold early elections, losing one can stop writes for %v, and %s with its lease of %v may lose its work",
-		replicas.MaxElectionTime, who, shortest)
+		replicas.MaxElectionTime, who, ttl)
 }
