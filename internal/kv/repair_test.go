@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -87,4 +88,30 @@ func TestRepairKeepsTheOperatorsSettings(t *testing.T) {
 			t.Errorf("after Repair the bucket differs in %v, %v", found, err)
 		}
 	})
+}
+
+func TestRepairCorrectsSettingsThatOpenAccepts(t *testing.T) {
+	for field, value := range map[string]any{"retention": "interest", "discard_new_per_subject": true} {
+		natstest.RunBubble(t, field, func(t *testing.T, s *natstest.Server) {
+			b, nc, _ := opened(t, s)
+			// The consumer keeps the records under interest retention.
+			natstest.Must(natstest.JetStream(t, nc).CreateConsumer(t.Context(), stream, jetstream.ConsumerConfig{Durable: "audit"}))(t)
+			config := api(t, nc, "STREAM.INFO."+stream, nil)["config"].(map[string]any)
+			want := config[field]
+			config[field] = value
+			if resp := api(t, nc, "STREAM.UPDATE."+stream, config); resp["error"] != nil {
+				t.Fatal(resp["error"])
+			}
+			open(t, newHandle(t, nc))
+
+			found := natstest.Must(b.Repair(within(t, time.Minute), 0, false))(t)
+			if len(found) != 1 || found[0].Field != field {
+				t.Errorf("Repair found %v, want only %s", found, field)
+			}
+			config = api(t, nc, "STREAM.INFO."+stream, nil)["config"].(map[string]any)
+			if got := config[field]; got != want {
+				t.Errorf("%s = %v after Repair, want %v", field, got, want)
+			}
+		})
+	}
 }
