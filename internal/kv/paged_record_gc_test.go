@@ -1,6 +1,8 @@
 package kv
 
 import (
+	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -79,4 +81,30 @@ func TestPagesAgeWhileTheMachineIsSuspended(t *testing.T) {
 func mustStore(t *testing.T, b *Bucket, head *nats.Msg) uint64 {
 	t.Helper()
 	return natstest.Must(b.store(t.Context(), head))(t)
+}
+
+// The server's error is about the read that follows the write, so it proves nothing about the head.
+func TestStoredRecordKeepsItsPagesIfTheOpenCheckFails(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b := openWithPages(t, s, "a")
+		for key, put := range map[string]func(context.Context, Write) (uint64, error){
+			"d.own":    b.Put,
+			"d.shared": b.Shared("d.shared").Put,
+		} {
+			w := Write{Key: key, Value: longValue(key, 10_000)}
+			b.RecheckOpen()
+			restoreReads := s.Intercept(b.api+verbGet+b.stream(), func([]byte) []byte {
+				return []byte(`{"error":{"code":500,"err_code":10118}}`) // the stream is offline
+			})
+			if _, err := put(t.Context(), w); !errors.Is(err, ErrUnknown) {
+				t.Errorf("Put(%s) = %v, want ErrUnknown", key, err)
+			}
+			restoreReads()
+
+			time.Sleep(replacedPagesTTL)
+			if got := natstest.Must(b.Get(t.Context(), key))(t).Value; len(got) != len(w.Value) {
+				t.Errorf("%s has %d bytes, want %d", key, len(got), len(w.Value))
+			}
+		}
+	})
 }
