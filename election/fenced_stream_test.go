@@ -307,3 +307,92 @@ func TestFencingOnACluster(t *testing.T) {
 	wantOrders(t, stream, 81)
 	resign(t, tb)
 }
+
+// In each case the stream's sequence numbers fall below that of the publisher's fence.
+func TestLeaderPublishesToARecreatedStream(t *testing.T) {
+	natstest.Medium(t)
+	for _, content := range []string{"no fence", "an earlier term's fence", "this term's fence"} {
+		natstest.RunBubble(t, content, func(t *testing.T, s *natstest.Server) {
+			js, stream := createOrdersStream(t, s.Connect())
+			e := electionWithGrace(t, join(t, s, "a"), 0)
+			earlier := campaign(t, e)
+			publishConcurrently(t, fence(t, js, earlier), 8)
+			earlierFence := natstest.Must(stream.GetLastMsgForSubject(t.Context(), fenceSubject))(t)
+			resign(t, earlier)
+			term := campaign(t, e)
+			defer resign(t, term)
+			p := fence(t, js, term)
+
+			natstest.DeleteStream(t, js, "ORDERS")
+			_, stream = createOrdersStream(t, js.Conn())
+			switch content {
+			case "an earlier term's fence":
+				natstest.Must(js.Publish(t.Context(), fenceSubject, earlierFence.Data))(t)
+			case "this term's fence":
+				fence(t, js, term)
+			}
+
+			publish(t, p, "1")
+			publish(t, p, "2")
+			wantOrders(t, stream, 2)
+		})
+	}
+}
+
+// Both fences have the sequence 1, so the server would accept the deposed leader's message.
+func TestRecreatedStreamRefusesADeposedLeader(t *testing.T) {
+	natstest.Medium(t)
+	for name, suspend := range map[string]bool{"lost term": false, "suspended term": true} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			js, _ := createOrdersStream(t, s.Connect())
+			a, link := joinLink(t, s, "a")
+			e := electionWithGrace(t, a, 0)
+			if suspend {
+				e = electionWithHoldOnSuspend(t, a)
+			}
+			terms := make(chan *election.Term)
+			startLead(t.Context(), e, func(_ context.Context, term *election.Term) error {
+				terms <- term
+				<-t.Context().Done() // the work ignores the end of its term
+				return nil
+			})
+			deposed := fence(t, js, natstest.Await(t, "the first term", terms))
+			link.Cut()
+			term := campaign(t, electionWithGrace(t, join(t, s, "b"), 0))
+			defer resign(t, term)
+			publish(t, deposed, "not fenced yet")
+
+			natstest.DeleteStream(t, js, "ORDERS")
+			_, stream := createOrdersStream(t, js.Conn())
+			publish(t, fence(t, js, term), "1")
+
+			if _, err := deposed.Publish(within(t, time.Second), "orders.new", nil); !errors.Is(err, election.ErrFenced) {
+				t.Errorf("Publish of a deposed leader = %v, want ErrFenced", err)
+			}
+			wantOrders(t, stream, 1)
+		})
+	}
+}
+
+func TestPublishOfAHeldTermIsOneRequest(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		js, _ := createOrdersStream(t, s.Connect())
+		n := join(t, s, "a")
+		var left <-chan error
+		electionWithGrace(t, n, 0).Lead(t.Context(), func(ctx context.Context, term *election.Term) error {
+			p := fence(t, js, term)
+			before := js.Conn().Stats().OutMsgs
+			publish(t, p, "while leading")
+			left = natstest.Go(func() error { return n.Leave(t.Context()) })
+			<-ctx.Done()
+			publish(t, p, "while finishing")
+
+			if got := js.Conn().Stats().OutMsgs - before; got != 2 {
+				t.Errorf("two messages took %d requests, want 2", got)
+			}
+			return nil
+		})
+		natstest.Check(t, natstest.Await(t, "Leave", left))
+	})
+}
