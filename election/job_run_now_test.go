@@ -70,3 +70,36 @@ func TestRunNowWaitsForTheNextTermIfItHasNotBegun(t *testing.T) {
 		})
 	}
 }
+
+func TestRunAfter(t *testing.T) {
+	at := func(second int64) time.Time { return time.Unix(second, 0) }
+	ended := func(second int64) Run { return Run{Began: at(second), Ended: at(second), Attempt: 1} }
+	older, before, mine, queued := ended(1), ended(2), ended(4), ended(6)
+	missed := Run{Began: at(4), Ended: at(4), Failure: "missed"}
+	running := Run{Began: at(4), Attempt: 1}
+	interrupted := Run{Began: at(4), Interrupted: at(5), Attempt: 1}
+	resumed := interrupted.resumeAt(at(5))
+	continued := Run{Began: at(4), Continues: before.Began, Attempt: 1}
+
+	for name, tt := range map[string]struct {
+		runs []Run
+		want Run
+		over bool
+	}{
+		"not started":            {runs: []Run{older, before}, want: before},
+		"stale read":             {runs: []Run{older}, want: before},
+		"running":                {runs: []Run{before, running}, want: running},
+		"ended":                  {runs: []Run{before, mine}, want: mine, over: true},
+		"ended, and followed":    {runs: []Run{before, mine, queued}, want: mine, over: true},
+		"crashed, and followed":  {runs: []Run{before, running, queued}, want: running, over: true},
+		"interrupted":            {runs: []Run{before, interrupted}, want: interrupted, over: true},
+		"resumed":                {runs: []Run{before, interrupted, resumed}, want: resumed},
+		"after a missed time":    {runs: []Run{before, missed, continued}, want: continued},
+		"earlier runs are gone":  {runs: []Run{mine, queued}, want: mine, over: true},
+		"the clock was set back": {runs: []Run{before, older}, want: older, over: true},
+	} {
+		if got, over := runAfter(tt.runs, before); got != tt.want || over != tt.over {
+			t.Errorf("%s: runAfter = %+v, %t, want %+v, %t", name, got, over, tt.want, tt.over)
+		}
+	}
+}

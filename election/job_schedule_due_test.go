@@ -137,3 +137,109 @@ func TestLostRunIsReportedByAHostThatWaitedForIt(t *testing.T) {
 		h.expectStarts("60")
 	})
 }
+
+// The host starts at 50 s, and the job is due at 60 s. The host then waits for longer than both
+// MaxLate and its uptime at the start of that wait.
+func TestRunningHostStartsAJobAfterAnyWait(t *testing.T) {
+	natstest.Medium(t)
+	outage := func(from, until time.Duration) func(*jobHosts) {
+		return func(h *jobHosts) {
+			h.at(from)
+			h.hosts["a"].link.Sever()
+			h.at(until)
+			h.hosts["a"].link.Heal()
+		}
+	}
+	for name, wait := range map[string]func(*jobHosts){
+		"outage before the run": outage(55, 100),
+		"outage during the run": outage(100, 150),
+		"another leader": func(h *jobHosts) {
+			h.at(55)
+			term := campaign(h.t, elect(h.t, join(h.t, h.server, "other", guest), h.cfg))
+			h.at(100)
+			resign(h.t, term)
+		},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			h := newJobHosts(t, s, election.Config{MaxLate: time.Second}, untilCanceled)
+			defer h.stopAll()
+			h.at(50)
+			h.follow("a")
+			wait(h)
+			time.Sleep(15 * time.Second)
+
+			run := h.lastRun()
+			if run.Failure != "" {
+				t.Errorf("the last run has the failure %q, want none", run.Failure)
+			}
+			if got := run.Due.Sub(h.midnight); got != time.Minute {
+				t.Errorf("the last run was due at %v, want 1m0s", got)
+			}
+		})
+	}
+}
+
+// A jitteredSchedule is due about 20 s after every minute, and a little earlier at each call.
+type jitteredSchedule struct{ calls atomic.Int64 }
+
+func (*jitteredSchedule) String() string { return "every minute, with jitter" }
+
+func (s *jitteredSchedule) Next(t time.Time) time.Time {
+	jitter := 20500*time.Millisecond - time.Duration(s.calls.Add(1))*time.Microsecond
+	return election.Every(time.Minute).Next(t).Add(jitter)
+}
+
+func TestDeployKeepsARunWithJitter(t *testing.T) {
+	natstest.Medium(t)
+	for name, tt := range map[string]struct {
+		oldHostStops bool
+		newHostAt    time.Duration
+		starts       string
+	}{
+		"a second host during the jitter": {newHostAt: 70, starts: "80"},
+		"a restart during the jitter":     {oldHostStops: true, newHostAt: 70, starts: "80"},
+		"a restart after the time":        {oldHostStops: true, newHostAt: 90, starts: "90"},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			h := newJobHosts(t, s, election.Config{}, workFor(1, nil))
+			defer h.stopAll()
+			var schedule jitteredSchedule
+			h.at(50)
+			h.followSchedule("old", &schedule)
+			h.at(55)
+			if tt.oldHostStops {
+				h.stop("old")
+			}
+
+			h.at(tt.newHostAt)
+			h.followSchedule("new", &schedule)
+			h.at(100)
+			h.expectStarts(tt.starts)
+		})
+	}
+}
+
+// A scheduled time passes during the manual run, so the next run starts as soon as that has ended.
+func TestAskRunReturnsItsOwnRun(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		h := newJobHosts(t, s, election.Config{}, func(_ context.Context, term *election.Term) error {
+			if !term.Run().Manual {
+				return nil
+			}
+			time.Sleep(10100 * time.Millisecond) // it ends between two polls of AskRun
+			return errDiskFull
+		})
+		defer h.stopAll()
+		h.at(50)
+		h.follow("a")
+		h.at(55)
+
+		run := natstest.Must(h.operator.AskRun(within(t, time.Minute)))(t)
+		if run.Failure != errDiskFull.Error() {
+			t.Errorf("AskRun = %+v, want the manual run, which has failed", run)
+		}
+		h.at(70)
+		h.expectResults("failed ok")
+	})
+}
