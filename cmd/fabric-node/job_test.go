@@ -145,3 +145,33 @@ func TestJobWarnsOfKilledLeftovers(t *testing.T) {
 	shop(exit.OK, "job show backup").stdout("ok, but processes that it left behind were killed").stderr("--grace")
 	shop(exit.OK, "status -o ndjson").stdout(`"code":"job_leftovers_killed"`)
 }
+
+// The login is relative to the operator's directory, and the saved command to that of the crontab.
+func TestJobRunResolvesRelativePaths(t *testing.T) {
+	natstest.Medium(t)
+	t.Parallel()
+	s := natstest.Start(t)
+	operatorDir, cache := t.TempDir(), t.TempDir()
+	crontabDir := filepath.Join(operatorDir, "app")
+	program := filepath.Join(crontabDir, "sh")
+	natstest.Check(t, os.Mkdir(crontabDir, 0o700))
+	natstest.Check(t, os.Symlink("/bin/sh", program))
+	natstest.Check(t, os.WriteFile(filepath.Join(operatorDir, "prod.json"), []byte(`{"url":"`+s.URL()+`"}`), 0o600))
+	startIn := func(dir, line string) *proc {
+		p := command(t, strings.Fields(line)...)
+		p.Dir = dir
+		p.Env = append(p.Env, "XDG_CACHE_HOME="+cache)
+		return p.start()
+	}
+	startIn(crontabDir, "lead paths --once 1h --context ../prod.json -- ./sh -c pwd").exits(exit.OK)
+
+	const runNow = "job run paths --context ./prod.json"
+	manual := startIn(operatorDir, runNow)
+	manual.exits(exit.OK)
+	manual.prints(crontabDir)
+
+	natstest.Check(t, os.Remove(program))
+	startIn(operatorDir, runNow).exits(exit.NoCommand)
+	natstest.Check(t, os.Remove(crontabDir))
+	startIn(operatorDir, runNow).exits(exit.Failed)
+}
