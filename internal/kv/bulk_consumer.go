@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -88,7 +87,7 @@ func (c *bulkConsumer) create(ctx context.Context) error {
 		"stream_name": c.b.stream(),
 		"config": jetstream.ConsumerConfig{
 			Description:       "natsfabric: a temporary reader",
-			FilterSubject:     "$KV." + c.b.cfg.Name + "." + c.pattern,
+			FilterSubject:     c.b.subjectOf(c.pattern),
 			DeliverPolicy:     jetstream.DeliverByStartSequencePolicy,
 			OptStartSeq:       c.rev + 1,
 			AckPolicy:         jetstream.AckNonePolicy,
@@ -187,7 +186,7 @@ func (c *bulkConsumer) deliver(m *nats.Msg) error {
 	c.bytes += uint64(m.Size())
 	c.rev = meta.Sequence.Stream
 
-	key := strings.TrimPrefix(m.Subject, "$KV."+c.b.cfg.Name+".")
+	key := c.b.keyOf(m.Subject)
 	e := Entry{Key: key, Rev: c.rev, Seen: time.Now(), Stored: meta.Timestamp.UTC()}
 	e.setValue(m.Header, m.Data)
 	c.visit(e, m.Header)

@@ -87,9 +87,9 @@ func (h *History) lastOf(ctx context.Context, at time.Time, keys []string) ([]Pa
 		UpTo time.Time `json:"up_to_time"`
 	}{UpTo: at.UTC()}
 	for _, key := range keys {
-		req.Last = append(req.Last, "$KV."+h.b.cfg.Name+"."+key)
+		req.Last = append(req.Last, h.b.subjectOf(key))
 	}
-	all, _, err := h.read(ctx, req)
+	all, err := h.read(ctx, req)
 	// For a time before the first record, nats-server 2.11.0 to 2.11.3 answer with the newest records.
 	if slices.ContainsFunc(all, func(p Past) bool { return p.Stored.After(at) }) {
 		return nil, ErrNotRecorded
@@ -110,12 +110,12 @@ func (h *History) AfterOf(ctx context.Context, pattern string, seq uint64, since
 		Match string     `json:"next_by_subj"`
 		Seq   uint64     `json:"seq,omitempty"`
 		Start *time.Time `json:"start_time,omitempty"`
-	}{Batch: recordBatch, Match: "$KV." + h.b.cfg.Name + "." + pattern, Seq: seq}
+	}{Batch: recordBatch, Match: h.b.subjectOf(pattern), Seq: seq}
 	if seq == 0 {
 		req.Start = new(since.UTC())
 	}
 	for {
-		all, _, err := h.read(ctx, req)
+		all, err := h.read(ctx, req)
 		if errors.Is(err, ErrNotRecorded) || err == nil && len(all) == 0 {
 			return nil, nil
 		}
@@ -133,11 +133,11 @@ func (h *History) AfterOf(ctx context.Context, pattern string, seq uint64, since
 // First reads the oldest record that the history still has of the keys that match pattern.
 // If there is none, the error is [ErrNotRecorded].
 func (h *History) First(ctx context.Context, pattern string) (Past, error) {
-	found, _, err := h.read(ctx, struct {
+	found, err := h.read(ctx, struct {
 		Batch int    `json:"batch"`
 		Match string `json:"next_by_subj"`
 		Seq   uint64 `json:"seq"`
-	}{Batch: 1, Match: "$KV." + h.b.cfg.Name + "." + pattern, Seq: 1})
+	}{Batch: 1, Match: h.b.subjectOf(pattern), Seq: 1})
 	if len(found) == 0 {
 		return Past{}, cmp.Or(err, ErrNotRecorded)
 	}
@@ -158,10 +158,10 @@ func (h *History) joinPages(ctx context.Context, all []Past) error {
 			p.Value = nil
 			return nil
 		}
-		found, _, err := h.read(ctx, struct {
+		found, err := h.read(ctx, struct {
 			Last []string `json:"multi_last"`
 			UpTo uint64   `json:"up_to_seq"`
-		}{[]string{"$KV." + h.b.cfg.Name + "." + s.keys().All()}, p.Seq})
+		}{[]string{h.b.subjectOf(s.keys().All())}, p.Seq})
 		if err != nil && !errors.Is(err, ErrNotRecorded) {
 			return err
 		}
@@ -181,31 +181,31 @@ func (h *History) joinPages(ctx context.Context, all []Past) error {
 
 // read sends the direct get req to the history, which replies with one message for each record and
 // a final status message. It retries as [WithReadTimeout] says.
-func (h *History) read(ctx context.Context, req any) (all []Past, pending int, err error) {
+func (h *History) read(ctx context.Context, req any) (all []Past, err error) {
 	deadline := time.Now().Add(readTimeoutOf(ctx))
 	for limit := 2 * minRequestTimeout; ; limit = min(2*limit, maxRequestTimeout, time.Until(deadline)) {
-		all, pending, err = h.readOnce(ctx, req, limit)
+		all, err = h.readOnce(ctx, req, limit)
 		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil || !time.Now().Before(deadline) {
-			return all, pending, err
+			return all, err
 		}
 	}
 }
 
 // readOnce is one attempt of read. limit is the timeout of each message.
-func (h *History) readOnce(ctx context.Context, req any, limit time.Duration) (all []Past, pending int, err error) {
+func (h *History) readOnce(ctx context.Context, req any, limit time.Duration) (all []Past, err error) {
 	data, err := json.Marshal(req)
 	if err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	subject := h.b.api + verbDirect + h.stream
 	inbox := h.b.nc.NewInbox()
 	sub, err := h.b.nc.SubscribeSync(inbox)
 	if err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	defer sub.Unsubscribe()
 	if err := h.b.nc.PublishRequest(subject, inbox, data); err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	for {
 		try, cancel := context.WithTimeout(ctx, limit)
@@ -214,28 +214,27 @@ func (h *History) readOnce(ctx context.Context, req any, limit time.Duration) (a
 		if err != nil {
 			if h.b.cfg.Denied != nil {
 				if denied := h.b.cfg.Denied(subject); denied != nil {
-					return nil, 0, denied
+					return nil, denied
 				}
 			}
 			if errors.Is(err, nats.ErrNoResponders) {
 				err = ErrNoHistory
 			}
-			return nil, 0, fmt.Errorf("read the history of %s: %w", h.b.cfg.Name, err)
+			return nil, fmt.Errorf("read the history of %s: %w", h.b.cfg.Name, err)
 		}
 		switch code := m.Header.Get("Status"); code {
 		case "":
 			all = append(all, h.parsePast(m))
 		case "204": // the end of the answer
-			pending, _ = strconv.Atoi(m.Header.Get("Nats-Num-Pending"))
-			return all, pending, nil
+			return all, nil
 		case "404":
-			return nil, 0, ErrNotRecorded
+			return nil, ErrNotRecorded
 		case "413":
-			return nil, 0, errTooManyKeys
+			return nil, errTooManyKeys
 		case "503":
-			return nil, 0, ErrNoHistory
+			return nil, ErrNoHistory
 		default:
-			return nil, 0, fmt.Errorf("read the history of %s: %s %s", h.b.cfg.Name, code, m.Header.Get("Description"))
+			return nil, fmt.Errorf("read the history of %s: %s %s", h.b.cfg.Name, code, m.Header.Get("Description"))
 		}
 	}
 }
@@ -243,7 +242,7 @@ func (h *History) readOnce(ctx context.Context, req any, limit time.Duration) (a
 // parsePast parses one record. Its header Nats-Stream-Source has the revision that it had in the bucket:
 // "<stream> <revision> ...".
 func (h *History) parsePast(m *nats.Msg) (p Past) {
-	p.Key = strings.TrimPrefix(lastValue(m.Header, "Nats-Subject"), "$KV."+h.b.cfg.Name+".")
+	p.Key = h.b.keyOf(lastValue(m.Header, "Nats-Subject"))
 	p.Seq, _ = strconv.ParseUint(lastValue(m.Header, "Nats-Sequence"), 10, 64)
 	p.Stored, _ = time.Parse(time.RFC3339Nano, lastValue(m.Header, "Nats-Time-Stamp"))
 	p.Stored, p.Delayed = writeTime(m.Header, p.Stored)

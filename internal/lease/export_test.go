@@ -1,6 +1,9 @@
 package lease
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 // AwaitExitBy has f say when a process has ended.
 func (s *Session) AwaitExitBy(f func(ctx context.Context, process string) error) { s.awaitExit = f }
@@ -14,3 +17,8 @@ func (s *Session) Known() int {
 
 // BeatOf is the beat on which leases are renewed.
 var BeatOf = renewalTick
+
+// Acquire is AcquireBy with a policy that has only a grace.
+func (c *Claim) Acquire(ctx context.Context, grace time.Duration) (*Grant, error) {
+	return c.AcquireBy(ctx, Policy{Grace: grace})
+}

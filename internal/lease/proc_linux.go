@@ -14,8 +14,9 @@ import (
 	"unsafe"
 )
 
-// pidfdOpen is the number of the system call on every architecture. pidfdNonblock and pollIn are the same on
-// all architectures that Go supports, except sparc.
+// pidfdOpen is the number of the system call on every architecture except MIPS, where the call
+// fails as on a kernel that lacks it. Package x/sys/unix has these constants, but the core packages
+// may not import it.
 const (
 	pidfdOpen     = 434
 	pidfdNonblock = syscall.O_NONBLOCK

@@ -50,7 +50,7 @@ func FuzzRecords(f *testing.F) {
 		}
 		var v Silence // what a challenger makes of it
 		v.See(e.Rev, session.Lease(), now)
-		if _, due := v.Due(); errSession == nil && due.Before(now) {
+		if due := v.Due(); errSession == nil && due.Before(now) {
 			t.Errorf("a session with a lease of %v may be ended before it began", session.Lease())
 		}
 		if errClaim == nil && bucketkey.IsClaim(key) {

@@ -82,8 +82,8 @@ func TestSilence(t *testing.T) {
 				t.Errorf("%s: See(%d) = %t, want %t", c.name, s.rev, got, s.renewed)
 			}
 		}
-		if guard, due := v.Due(); guard != c.guard || !due.Equal(at(c.due)) {
-			t.Errorf("%s: Due() = %d, +%v, want %d, +%v", c.name, guard, due.Sub(at(0)), c.guard, c.due)
+		if guard, due := v.rev, v.Due(); guard != c.guard || !due.Equal(at(c.due)) {
+			t.Errorf("%s: revision %d is due at +%v, want %d, +%v", c.name, guard, due.Sub(at(0)), c.guard, c.due)
 		}
 	}
 }

@@ -118,7 +118,7 @@ func openProtocolCandidate(ctx context.Context, url, name, id string, ttl time.D
 }
 
 func (c *protocolCandidate) campaign(ctx context.Context) (err error) {
-	c.grant, err = c.claim.Acquire(ctx, 0)
+	c.grant, err = c.claim.AcquireBy(ctx, lease.Policy{})
 	return err
 }
 
