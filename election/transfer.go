@@ -30,6 +30,9 @@ const (
 // not take over within a second and another process does, the error wraps [ErrNotTaken]. If ctx is done
 // first, Valid tells whether the term has ended; a handover that has started continues. As with Resign, ctx
 // may be the term's own context.
+//
+// A guest that has crashed while it waited still counts as a candidate, so a transfer to it ends
+// the term.
 func (t *Term) Transfer(ctx context.Context, to fabric.PID) (_ Leader, err error) {
 	defer t.e.host.Outage.Begin(ctx, outage.PossibleEffect).Explain(&err)
 
