@@ -310,7 +310,7 @@ func TestFencingOnACluster(t *testing.T) {
 
 // In each case the stream's sequence numbers fall below that of the publisher's fence.
 func TestLeaderPublishesToARecreatedStream(t *testing.T) {
-	natstest.Medium(t)
+	natstest.Long(t)
 	for _, content := range []string{"no fence", "an earlier term's fence", "this term's fence"} {
 		natstest.RunBubble(t, content, func(t *testing.T, s *natstest.Server) {
 			js, stream := createOrdersStream(t, s.Connect())
@@ -341,7 +341,7 @@ func TestLeaderPublishesToARecreatedStream(t *testing.T) {
 
 // Both fences have the sequence 1, so the server would accept the deposed leader's message.
 func TestRecreatedStreamRefusesADeposedLeader(t *testing.T) {
-	natstest.Medium(t)
+	natstest.Long(t)
 	for name, suspend := range map[string]bool{"lost term": false, "suspended term": true} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			js, _ := createOrdersStream(t, s.Connect())

@@ -141,7 +141,7 @@ func TestLostRunIsReportedByAHostThatWaitedForIt(t *testing.T) {
 // The host starts at 50 s, and the job is due at 60 s. The host then waits for longer than both
 // MaxLate and its uptime at the start of that wait.
 func TestRunningHostStartsAJobAfterAnyWait(t *testing.T) {
-	natstest.Medium(t)
+	natstest.Long(t)
 	outage := func(from, until time.Duration) func(*jobHosts) {
 		return func(h *jobHosts) {
 			h.at(from)
@@ -190,7 +190,7 @@ func (s *jitteredSchedule) Next(t time.Time) time.Time {
 }
 
 func TestDeployKeepsARunWithJitter(t *testing.T) {
-	natstest.Medium(t)
+	natstest.Long(t)
 	for name, tt := range map[string]struct {
 		oldHostStops bool
 		newHostAt    time.Duration
@@ -221,7 +221,7 @@ func TestDeployKeepsARunWithJitter(t *testing.T) {
 
 // A scheduled time passes during the manual run, so the next run starts as soon as that has ended.
 func TestAskRunReturnsItsOwnRun(t *testing.T) {
-	natstest.Medium(t)
+	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		h := newJobHosts(t, s, election.Config{}, func(_ context.Context, term *election.Term) error {
 			if !term.Run().Manual {

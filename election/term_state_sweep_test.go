@@ -72,7 +72,7 @@ func (r *requestTap) observe(data []byte) {
 }
 
 func TestLeaveSweepsOnlyIfItMust(t *testing.T) {
-	natstest.Medium(t)
+	natstest.Long(t)
 	for _, c := range []struct {
 		name   string
 		kind   func(*fabric.Config)
