@@ -2,6 +2,7 @@ package login
 
 import (
 	"log/slog"
+	"slices"
 	"strings"
 )
 
@@ -31,5 +32,17 @@ func (id identity) warnOfIgnoredFields(urls string, logger *slog.Logger) {
 		if len(users) > 0 && (users[0] == id.User || users[0] == id.NKey) {
 			warn(users[0], reason)
 		}
+	}
+}
+
+// warnOfURLsWithoutLogin logs a list such as nats://user:password@a,b, whose password nats.go does
+// not send to b. That would otherwise show only in an outage of a. Passing the password on could
+// change as which user a program connects.
+func (id identity) warnOfURLsWithoutLogin(urls string, logger *slog.Logger) {
+	lacksLogin := func(url string) bool { return !strings.Contains(url, "@") }
+	mixed := strings.Contains(urls, "@") && slices.ContainsFunc(strings.Split(urls, ","), lacksLogin)
+	if mixed && id == (identity{}) {
+		logger.Warn("only some of the servers' URLs have credentials, so the other servers may refuse a failover; " +
+			"repeat the credentials in each URL")
 	}
 }

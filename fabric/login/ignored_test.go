@@ -37,7 +37,13 @@ func TestEachFieldIsSentOrNamed(t *testing.T) {
 		{"Creds=$creds token=secret", connectionSettings{jwt: jwt, token: "secret"}, ""},
 		{"creds=$creds NATS_TOKEN=secret", connectionSettings{token: "secret"}, ""},
 		{"creds=$creds NATS_URL=nats://u:secret@a:1", connectionSettings{jwt: jwt}, ""},
+		{"creds=$creds NATS_URL=nats://u:secret@a,b", connectionSettings{jwt: jwt}, ""},
+		{"NATS_URL=nats://u:secret@a,u:secret@b", connectionSettings{}, ""},
+		{"NATS_URL=a,b", connectionSettings{}, ""},
 
+		{"NATS_URL=nats://u:secret@a,b,c", connectionSettings{}, "in each URL"},
+		{"NATS_URL=nats://u:secret@1@a,b", connectionSettings{}, "in each URL"},
+		{"url=nats://a,nats://secret@b", connectionSettings{}, "in each URL"},
 		{"creds=$creds token=env://UNSET", connectionSettings{jwt: jwt}, "UNSET is not set"},
 		{"creds=$creds nkey=$nkey", connectionSettings{jwt: jwt}, `: nkey" reason=`},
 		{"creds=$creds password=secret", connectionSettings{jwt: jwt}, "no user is set"},

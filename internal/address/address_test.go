@@ -88,6 +88,18 @@ func TestParseNamesUnescapedSecret(t *testing.T) {
 	}
 }
 
+func TestParseNamesWrongSeparator(t *testing.T) {
+	for _, server := range []string{"nats://u:hunter@a:4222", "tls://hunter@a"} {
+		for _, separator := range []string{" ", ";", "; ", "\n"} {
+			list := server + separator + server
+			_, err := Parse(list)
+			if err == nil || !strings.Contains(err.Error(), "commas") || strings.Contains(err.Error(), "hunter") {
+				t.Errorf("Parse(%q) = %v, want an error that asks for commas, without the password", list, err)
+			}
+		}
+	}
+}
+
 func TestHide(t *testing.T) {
 	for in, want := range map[string]string{
 		"":                               "",
