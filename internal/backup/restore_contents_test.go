@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/streamhold"
 )
@@ -197,6 +199,84 @@ func TestExpiredMessagesHoldsAndPlacements(t *testing.T) {
 		s.wantWarnings("without its placement")
 		if got := s.info("S").Config.Int("max_bytes"); got != 5000 {
 			t.Errorf("max_bytes is %d, want the 5000 from before the hold", got)
+		}
+	})
+}
+
+func TestArchiveKeepsMessagesWhoseTTLHasPassed(t *testing.T) {
+	natstest.Long(t)
+	withFabric(t, func(t *testing.T, s *site) {
+		origin := &jetstream.StreamSource{Name: "ORIGIN"}
+		s.create(jetstream.StreamConfig{Name: "ORIGIN", AllowMsgTTL: true}, 0)
+		s.create(jetstream.StreamConfig{Name: "MIRROR", Mirror: origin}, 0)
+		s.create(jetstream.StreamConfig{Name: "SOURCED", Sources: []*jetstream.StreamSource{origin}}, 0)
+		for _, ttl := range []string{"10s", "30", "24h", "never"} {
+			s.publish("ORIGIN.a", "", nats.Header{server.JSMessageTTL: {ttl}})
+		}
+		time.Sleep(5 * time.Second)
+		file := s.save(s.source("ORIGIN", "MIRROR", "SOURCED"))
+		time.Sleep(10 * time.Second)
+
+		f := open(t, file)
+		s.loseAndRestore(file)
+		for _, name := range []string{"MIRROR", "SOURCED"} {
+			if got := f.Expired(f.Stream(name)); got != 0 {
+				t.Errorf("%d messages of %s count as expired, want none", got, name)
+			}
+			var got []string
+			for _, m := range s.messages(name, 0) {
+				got = append(got, headerValue(m.Header, "Nats-TTL")+"/"+headerValue(m.Header, "Orig-TTL"))
+			}
+			if want := []string{"/10s", "/30", "24h/", "never/"}; !slices.Equal(got, want) {
+				t.Errorf("%s has the headers Nats-TTL/Orig-TTL %q, want %q", name, got, want)
+			}
+		}
+		if got := s.info("ORIGIN").State.FirstSeq; got == 1 {
+			t.Error("the origin has its expired message again, want it dropped")
+		}
+	})
+}
+
+// Only a replicated consumer reports a floor of 0 until its first acknowledgement.
+func TestReplicatedConsumersKeepTheirStart(t *testing.T) {
+	natstest.Long(t)
+	cluster := natstest.StartCluster(t, 3)
+	old := newSite(t, cluster.Connect(), fabric.Config{URL: cluster.URL()})
+	old.createFabric()
+	stream := old.create(jetstream.StreamConfig{Name: "S", Replicas: 3}, 5)
+	natstest.Eventually(t, "all replicas to have the messages", func() bool {
+		lags := func(p *jetstream.PeerInfo) bool { return !p.Current || p.Lag > 0 }
+		return !slices.ContainsFunc(natstest.Must(stream.Info(old.ctx()))(t).Cluster.Replicas, lags)
+	})
+
+	starts := map[string]uint64{} // the sequence after which each consumer must begin
+	for _, cfg := range []jetstream.ConsumerConfig{
+		{Durable: "all"},
+		{Durable: "new", DeliverPolicy: jetstream.DeliverNewPolicy},
+		{Durable: "last", DeliverPolicy: jetstream.DeliverLastPolicy},
+		{Durable: "time", DeliverPolicy: jetstream.DeliverByStartTimePolicy, OptStartTime: new(time.Now())},
+		{Durable: "sequence", DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: 3},
+	} {
+		starts[cfg.Durable] = natstest.Must(stream.CreateConsumer(old.ctx(), cfg))(t).CachedInfo().Delivered.Stream
+	}
+	busy := natstest.Must(stream.CreateConsumer(old.ctx(), jetstream.ConsumerConfig{Durable: "busy", DeliverPolicy: jetstream.DeliverLastPolicy}))(t)
+	natstest.Eventually(t, "the first delivery", func() bool {
+		_, err := busy.Next() // has no responder until the consumer's subscription has propagated
+		return err == nil
+	})
+	starts["busy"] = 0 // the server no longer reports its start
+	old.publish("S.a", "new", nil)
+	file := old.save(old.source("S"))
+
+	bubble(t, func(t *testing.T, server *natstest.Server) {
+		s := siteOn(t, server)
+		s.loseAndRestore(file)
+		s.wantWarnings("consumer busy of stream S")
+		for name, start := range starts {
+			m := natstest.Must(natstest.Must(s.js.Consumer(s.ctx(), "S", name))(t).Next())(t)
+			if got := natstest.Must(m.Metadata())(t).Sequence.Stream; got != start+1 {
+				t.Errorf("consumer %s begins at message %d, want %d", name, got, start+1)
+			}
 		}
 	})
 }

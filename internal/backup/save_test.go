@@ -108,6 +108,67 @@ func TestBackupWithFaultyReplies(t *testing.T) {
 	}
 }
 
+func TestConsumersChangeWhileTheyAreListed(t *testing.T) {
+	natstest.Long(t)
+	const (
+		withOld = `{"total":2,"missing":["a"],"consumers":[{"name":"old","config":{"durable_name":"old"}}]}`
+		withNew = `{"total":2,"missing":["b"],"consumers":[{"name":"new","config":{"durable_name":"new"}}]}`
+	)
+	for _, tt := range []struct {
+		name      string
+		retention jetstream.RetentionPolicy
+		lists     []string // the replies before the server's own, which has the consumer "final"
+		want      string
+	}{
+		{name: "a younger consumer is not awaited", lists: []string{withOld, withNew}, want: "new"},
+		{name: "a queue awaits it", retention: jetstream.WorkQueuePolicy, lists: []string{withOld, withNew}, want: "final"},
+		{name: "one that has replied before is awaited", lists: []string{withOld, `{"total":1,"missing":["old"]}`}, want: "final"},
+		{name: "the first list is incomplete", lists: []string{`{"total":2}`, withNew}, want: "final"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			withFabric(t, func(t *testing.T, s *site) {
+				stream := s.create(jetstream.StreamConfig{Name: "S", Retention: tt.retention}, 0)
+				natstest.Must(stream.CreateConsumer(s.ctx(), jetstream.ConsumerConfig{Durable: "final"}))(t)
+				src := s.source("S")
+				src.Client = s.relayed(func(endpoint string, m *nats.Msg) bool {
+					if endpoint != "CONSUMER.LIST.S" || len(tt.lists) == 0 {
+						return false
+					}
+					m.Respond([]byte(tt.lists[0]))
+					tt.lists = tt.lists[1:]
+					return true
+				})
+
+				if got := open(t, s.save(src)).Stream("S").Consumers; len(got) != 1 || got[0].Name != tt.want {
+					t.Errorf("saved the consumers %v, want only %s", got, tt.want)
+				}
+				s.wantWarnings()
+			})
+		})
+	}
+}
+
+func TestBackupAndRestoreWarnOfTiers(t *testing.T) {
+	natstest.Long(t)
+	for tiers, warnings := range map[string][]string{
+		`"R3":{"limits":{"max_storage":-1}}`:                                      {"too small for stream " + bucketStream},
+		`"R1":{"limits":{"max_storage":299999999}}`:                               {"too small for stream S"},
+		`"R1":{"limits":{"max_storage":-1,"storage_max_stream_bytes":299999999}}`: {"too small for stream S"},
+		`"R1":{"limits":{"max_storage":300000000},"reserved_storage":300000000}`:  nil,
+	} {
+		withFabric(t, func(t *testing.T, s *site) {
+			s.create(jetstream.StreamConfig{Name: "S", MaxBytes: 300_000_000}, 1)
+			s.client = s.relayed(func(endpoint string, m *nats.Msg) bool {
+				return endpoint == "INFO" && m.Respond([]byte(`{"api":{"level":5},"tiers":{`+tiers+"}}")) == nil
+			})
+			file := s.save(s.source("S"))
+			s.wantWarnings(warnings...)
+			s.loseAndRestore(file)
+			s.wantWarnings(warnings...)
+		})
+	}
+}
+
 func TestCopyEndsAtACommit(t *testing.T) {
 	natstest.Medium(t)
 	withFabric(t, func(t *testing.T, s *site) {
