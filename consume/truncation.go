@@ -14,6 +14,12 @@ import (
 // notTruncated is the result of intactUpTo for a stream that has lost nothing.
 const notTruncated = math.MaxUint64
 
+// mayReuseSequence reports whether m was stored after tail, although its sequence is not higher.
+// Either the stream has lost its end, or the server's clock has gone back; intactUpTo tells which.
+func mayReuseSequence(m *Message, tail consumerecord.StreamTail) bool {
+	return m.Sequence <= tail.Last && m.Time.After(tail.LastAt)
+}
+
 // intactUpTo returns, for each tail in list, up to which sequence the stream still has the messages that it
 // had when that tail was read.
 func (l *messageLookup) intactUpTo(ctx context.Context, info *jetstream.StreamInfo, list ...consumerecord.StreamTail) (map[consumerecord.StreamTail]uint64, error) {
