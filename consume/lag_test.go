@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -68,6 +69,32 @@ func TestStragglerIsNotStuck(t *testing.T) {
 				t.Errorf("stuck are %+v, want %d keys", lag.Stuck, want)
 			}
 			time.Sleep(stuckAfter)
+		}
+	})
+}
+
+// A member stops between two messages of a key, after it has handled a later message of the same
+// partition. The lag still says since when that key waits.
+func TestLagOfAStoppedGroupHasATime(t *testing.T) {
+	natstest.Medium(t)
+	withFixture(t, func(t *testing.T, b *fixture) {
+		keys := keysOfOnePartition(2)
+		b.send(keys[0])
+		time.Sleep(time.Second)
+		want := time.Now()
+		b.send(keys...)
+		a := b.join("a", Config{}, func(ctx context.Context, m *Message) error {
+			if m.Sequence == 1 {
+				<-ctx.Done()
+			}
+			return nil
+		})
+		time.Sleep(2 * time.Second)
+		a.stop()
+
+		lag := natstest.Must(ReadLag(t.Context(), b.node("b"), Config{Group: "g"}))(t)
+		if len(lag.Partitions) != 1 || !lag.Partitions[0].Oldest.Equal(want) {
+			t.Errorf("the partitions behind are %+v, want one since %v", lag.Partitions, want)
 		}
 	})
 }

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -121,6 +123,35 @@ func TestRetrySkippedReportsUnlisted(t *testing.T) {
 		}
 		if n, err := RetrySkipped(ctx, a.node, group); n != 0 || err != nil {
 			t.Errorf("after DismissWarnings, RetrySkipped = %d, %v, want 0 and no error", n, err)
+		}
+	})
+}
+
+// More messages are skipped between two saves than an output cursor can list. The outputs continue,
+// and the next owner knows all skips after a crash.
+func TestBurstOfSkipsWithOutput(t *testing.T) {
+	natstest.Long(t)
+	withFixture(t, func(t *testing.T, b *fixture) {
+		const skips, good = 120, 5
+		out := b.bills(func(c *jetstream.StreamConfig) { c.MaxMsgSize = 1600 })
+		bill := func(_ context.Context, m *Message) error {
+			if m.Sequence <= skips {
+				return errors.New("malformed")
+			}
+			m.Publish("bills.of."+m.Key, m.Data)
+			return nil
+		}
+		b.publish(skips+good, 1)
+		a := b.join("a", Config{Output: out, Attempts: 1, SaveEvery: time.Hour}, bill)
+		b.checkBills(good)
+
+		a.link.Cut()
+		defer a.link.Heal()
+		next := b.join("b", Config{Output: out, Attempts: 1}, bill)
+		time.Sleep(3 * a.node.Lease())
+		listed := natstest.Must(ListSkipped(t.Context(), next.node, Config{Group: "g"}))(t)
+		if len(listed) != skips {
+			t.Errorf("%d skipped messages are listed, want %d", len(listed), skips)
 		}
 	})
 }
