@@ -1,12 +1,15 @@
 package fabric_test
 
 import (
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -32,4 +35,45 @@ func TestMailBacklogAfterCrashIsNotReadAgain(t *testing.T) {
 			t.Errorf("%d messages took %d reads, want at most half as many", len(texts), got)
 		}
 	})
+}
+
+// A drain leaves the rest of a batch for the next process, and with it the later messages of that
+// sender, which lose no attempt. It finishes those of other senders, and those of a mailbox that
+// ends with its process.
+func TestDrainKeepsOrderOfMailBacklog(t *testing.T) {
+	natstest.Medium(t)
+	const inFlight = 8
+	batch := numbers(inFlight + 4)
+	for _, tt := range []struct {
+		name      string
+		ends      bool
+		wantDrain []string // after the messages in flight
+		wantNext  []string
+	}{
+		{"with a successor", false, []string{"other"}, slices.Concat(batch[inFlight:], []string{"later"})},
+		{"without one", true, []string{"later", "other"}, nil},
+	} {
+		natstest.RunBubble(t, tt.name, func(t *testing.T, s *natstest.Server) {
+			box := func(c *fabric.Config) {
+				c.Mailbox = fabric.Mailbox{On: true, InFlight: inFlight, Attempts: 1, Ends: tt.ends}
+			}
+			a := join(t, s, writer)
+			b := join(t, s, "b", box)
+			storeMailFrame(t, s, a, "b", batch...)
+			skipFirst(t, b)
+			mustSendMail(t, a, "b", "later")
+			mustSendMail(t, join(t, s, "c"), "b", "other")
+			first := receiveMail(t, b)
+			time.Sleep(time.Second) // all are fetched
+
+			ctx := within(t, time.Minute)
+			drained := natstest.Go(func() error { return b.Drain(ctx) })
+			time.Sleep(2 * time.Second) // fetching has stopped
+			expectMail(t, b, slices.Concat(batch[1:inFlight], tt.wantDrain)...)
+			done(t, first, nil)
+			natstest.Check(t, <-drained)
+
+			expectMail(t, join(t, s, "b", box), tt.wantNext...)
+		})
+	}
 }
