@@ -3,12 +3,16 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -37,6 +41,29 @@ func TestRetryAllCountsDeletedMessages(t *testing.T) {
 
 	natstest.Check(t, stream.Purge(t.Context()))
 	shop(exit.OK, "consumer retry bills --all --timeout 1m").stderr("retried 0 skipped messages", "deleted=3")
+}
+
+// Counting a backlog may take longer than the default timeout, but not than one that was given.
+func TestConsumerShowCountsOnASlowLink(t *testing.T) {
+	natstest.Gate(t)
+	t.Parallel()
+	const headerBytes, perSecond = 2000, 100
+	const backlog = perSecond * int(cli.DefaultTimeout/time.Second)
+	s := natstest.Start(t)
+	js := natstest.JetStream(t, s.Connect())
+	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}})
+	order := &nats.Msg{Subject: "orders.ada", Header: nats.Header{"Token": {strings.Repeat("x", headerBytes)}}}
+	for range backlog {
+		natstest.Must(js.PublishMsg(t.Context(), order))(t)
+	}
+	cfg := consume.Config{Stream: "ORDERS", Group: "bills"}
+	natstest.Must(consume.Join(t.Context(), joinShop(t, s.URL(), "worker"), cfg))(t)
+
+	proxy := natstest.NewProxy(t, strings.TrimPrefix(s.URL(), "nats://"), 1)
+	proxy.Rate(perSecond * headerBytes)
+	shop := inShop(t, "nats://"+proxy.Addr())
+	shop(exit.OK, "consumer show bills").stdout(fmt.Sprint(backlog, " messages"))
+	shop(exit.Timeout, "consumer show bills --timeout 1s")
 }
 
 func TestConsumerVerbs(t *testing.T) {

@@ -1,0 +1,29 @@
+package consumer
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/natsfabric/natsfabric/consume"
+)
+
+func TestParseFrom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for text, want := range map[string]consume.Start{
+			"7":     {Sequence: 7},
+			"90m":   {At: time.Now().Add(-90 * time.Minute)},
+			"7d":    {At: time.Now().Add(-7 * 24 * time.Hour)},
+			"1d12h": {At: time.Now().Add(-36 * time.Hour)},
+		} {
+			if got, err := parseFrom(text); got != want || err != nil {
+				t.Errorf("parseFrom(%q) = %+v, %v, want %+v", text, got, err, want)
+			}
+		}
+		for _, text := range []string{"0d", "-7d", "d"} {
+			if got, err := parseFrom(text); err == nil {
+				t.Errorf("parseFrom(%q) = %+v, want an error", text, got)
+			}
+		}
+	})
+}
