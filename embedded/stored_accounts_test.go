@@ -71,6 +71,7 @@ func TestStartIsRefusedOrKeepsItsStreams(t *testing.T) {
 	)
 	and := func(more ...startCase) []startCase { return append(more, unchanged...) }
 	operator, operatorInGo, userJWT := newOperator(t)
+	oldOperator, _, oldUserJWT := newOperator(t)
 	leaf := fmt.Sprintf("leafnodes { remotes: [{url: %q}] }\n", "nats://"+freeAddrs(t, 1)[0])
 
 	stores := []storeCase{
@@ -116,8 +117,10 @@ func TestStartIsRefusedOrKeepsItsStreams(t *testing.T) {
 			startCase{name: "default system account", options: fromConfig(t, shop), want: embedded.ErrStoreName, advice: useSYS},
 		)},
 		{name: "operator", slow: true, servers: 3, options: operator, login: userJWT, starts: and(
+			startCase{name: "after another operator", editOne: addingStoreOf(oldOperator, oldUserJWT)},
 			startCase{name: "in Go, inner", options: operatorInGo, inner: true, edit: ofNATSServer},
 		)},
+		{name: "leaf nodes that extend a cluster", slow: true, servers: twoClusters, login: password, starts: unchanged},
 		{name: "encrypted with an old list", slow: true, servers: 3, options: fromConfig(t, sys+key), history: leaveListWithStream, starts: unchanged},
 		{name: "SYS only in Accounts", slow: true, servers: 3, options: fromConfig(t, shop), login: password, starts: unchanged},
 		{name: "$SYS only in Accounts", slow: true, servers: 3, options: fromConfig(t, "accounts { $SYS { users: [{user: u, password: p}] } }"), starts: unchanged},
@@ -274,8 +277,41 @@ func newOperator(t *testing.T) (fromText, inGo func(*server.Options), login nats
 	return fromText, inGo, nats.UserJWTAndSeed(sign(jwt.NewUserClaims(userID), accountKey), string(seed))
 }
 
-// serverConfigs returns the configurations of one standalone server or of three members.
+const (
+	clusterSize = 3
+	twoClusters = 2 * clusterSize
+)
+
+// extendedClusterConfigs returns a cluster of leaf nodes, followed by the cluster that it extends.
+// They share the system account, and therefore one list of streams.
+func extendedClusterConfigs(t *testing.T) []embedded.Config {
+	const accounts = `system_account: SYS
+		accounts {
+			SYS { users: [{user: admin, password: p}] }
+			SHOP { jetstream: enabled, users: [{user: u, password: p}] }
+		}
+		`
+	const remotes = `jetstream { extension_hint: will_extend }
+		leafnodes { remotes: [
+			{url: "nats://admin:p@%[1]s", account: SYS}
+			{url: "nats://u:p@%[1]s", account: SHOP}
+		] }`
+
+	leafs, hubs := memberConfigs(t), memberConfigs(t)
+	for i, addr := range freeAddrs(t, clusterSize) {
+		leafs[i].Cluster = "edge"
+		leafs[i].Name += "-edge"
+		leafs[i].Options = fromConfig(t, accounts+fmt.Sprintf(remotes, addr))
+		hubs[i].Options = fromConfig(t, accounts+fmt.Sprintf("leafnodes { listen: %q }", addr))
+	}
+	return append(leafs, hubs...)
+}
+
+// serverConfigs returns the configurations of a standalone server, or of one or two clusters.
 func serverConfigs(t *testing.T, n int) []embedded.Config {
+	if n == twoClusters {
+		return extendedClusterConfigs(t)
+	}
 	if n > 1 {
 		return memberConfigs(t)
 	}
@@ -285,7 +321,9 @@ func serverConfigs(t *testing.T, n int) []embedded.Config {
 func startWithOptions(t *testing.T, cfgs []embedded.Config, options func(*server.Options)) (srvs []*embedded.Server) {
 	t.Helper()
 	for _, cfg := range cfgs {
-		cfg.Options = options
+		if options != nil {
+			cfg.Options = options
+		}
 		cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 		srvs = append(srvs, start(t, cfg))
 	}
@@ -299,13 +337,18 @@ func stopAtOnce(t *testing.T, srvs []*embedded.Server) {
 	}
 }
 
-// writeOrder stores a message in the stream ORDERS, which has a replica on each server.
+// writeOrder stores a message in the stream ORDERS, on each server of the first cluster.
 func writeOrder(t *testing.T, srvs []*embedded.Server, cfgs []embedded.Config, login nats.Option) {
 	t.Helper()
 	js := natstest.JetStream(t, connect(t, srvs[0], login))
 	defer js.Conn().Close()
+	orders := jetstream.StreamConfig{Name: "ORDERS", Replicas: min(len(srvs), clusterSize)}
+	if len(srvs) == twoClusters {
+		orders.Placement = &jetstream.Placement{Cluster: cfgs[0].Cluster}
+	}
+
 	retry(t, "create the stream", time.Second, func(ctx context.Context) error {
-		_, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "ORDERS", Replicas: len(srvs)})
+		_, err := js.CreateStream(ctx, orders)
 		return err
 	})
 	retry(t, "publish", time.Second, func(ctx context.Context) error {
@@ -331,10 +374,10 @@ func readOrder(t *testing.T, srv *embedded.Server, login nats.Option) {
 	})
 }
 
-// awaitOrdersOnDisk waits until every store has a message of the stream ORDERS.
+// awaitOrdersOnDisk waits until every store of the first cluster has a message of the stream ORDERS.
 func awaitOrdersOnDisk(t *testing.T, cfgs []embedded.Config) {
 	t.Helper()
-	for _, cfg := range cfgs {
+	for _, cfg := range cfgs[:min(len(cfgs), clusterSize)] {
 		retry(t, "the stream's files", time.Second, func(context.Context) error {
 			blocks, _ := filepath.Glob(filepath.Join(cfg.StoreDir, "jetstream/*/streams/ORDERS/msgs/*.blk"))
 			for _, path := range blocks {
@@ -370,6 +413,20 @@ func leaveListWithStream(t *testing.T, cfgs []embedded.Config) {
 	stopAtOnce(t, srvs)
 	for _, cfg := range cfgs {
 		removing("jetstream/$G")(t, cfg.StoreDir)
+	}
+}
+
+// addingStoreOf returns an edit that adds the list and the stream of a cluster with other options.
+// A cluster leaves those behind when it replaces all its accounts.
+func addingStoreOf(options func(*server.Options), login nats.Option) storeEdit {
+	return func(t *testing.T, store string) {
+		cfgs := memberConfigs(t)
+		srvs := startWithOptions(t, cfgs, options)
+		writeOrder(t, srvs, cfgs, login)
+		stopAtOnce(t, srvs)
+
+		old := os.DirFS(filepath.Join(cfgs[0].StoreDir, "jetstream"))
+		natstest.Check(t, os.CopyFS(filepath.Join(store, "jetstream"), old))
 	}
 }
 
