@@ -418,3 +418,39 @@ func TestPipeRejectsMessagesAfterASignal(t *testing.T) {
 		})
 	}
 }
+
+// A program may close its output and wait for the exit without reading its events.
+func TestClosedPipeReleasesAllBeforeItsEventsAreRead(t *testing.T) {
+	natstest.Gate(t)
+	t.Parallel()
+	url := natstest.Start(t).URL()
+	takeAll := func(p *pipeProcess) {
+		p.send(`{"op":"acquire","lock":"order-7"}`)
+		p.awaitLine(fields{"type": "acquired"})
+		p.send(`{"op":"campaign","name":"billing"}`)
+		p.awaitLine(fields{"type": "leading"})
+		p.send(`{"op":"join","group":"crawl"}`)
+		p.awaitLine(fields{"type": "work", "first": 0, "total": 1})
+	}
+	closed := startPipe(t, url)
+	takeAll(closed)
+
+	// Each result repeats its id, so these overflow every buffer between pipe and the test.
+	const lines = 8000
+	for id := range lines {
+		closed.send(`{"op":"valid","id":"%060d","name":"billing"}`, id)
+	}
+	natstest.Check(t, closed.in.Close())
+	takeAll(startPipe(t, url))
+
+	results := 0
+	for event := range closed.lines {
+		if event["type"] == "result" {
+			results++
+		}
+	}
+	if results != lines {
+		t.Errorf("the late reader got %d results, want %d", results, lines)
+	}
+	closed.exits(exit.OK)
+}
