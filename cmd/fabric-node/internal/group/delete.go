@@ -62,23 +62,12 @@ func checkGroupDeletable(ctx context.Context, a *cli.App, name string) error {
 
 // deleteGroup joins the fabric as a guest, because it must hold the coordinator's claim while it deletes the group.
 func deleteGroup(ctx context.Context, a *cli.App, name string) error {
-	ep, err := a.Endpoint()
-	if err != nil {
-		return err
-	}
-	a.Graceful.Store(true)
-	cfg := a.Config(ep, false)
-	cfg.Guest, cfg.Inbox.Off = true, true
-	node, err := a.Join(ctx, cfg)
-	if err != nil {
-		return err
-	}
-	stop := a.IfSlow("making sure that the last members of %s have stopped, which takes their lease", name)
-	limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout+2*inside.Host(node).Session.Bucket().MaxLease())
-	defer cancel()
-	err = balance.Delete(limited, node, name)
-	stop()
-	return errors.Join(groupDeleteError(a, name, err), a.Leave(ctx, node, a.Opts.Timeout))
+	return a.AsGuest(ctx, func(node *fabric.Node) error {
+		defer a.IfSlow("making sure that the last members of %s have stopped, which takes their lease", name)()
+		limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout+2*inside.Host(node).Session.Bucket().MaxLease())
+		defer cancel()
+		return groupDeleteError(a, name, balance.Delete(limited, node, name))
+	})
 }
 
 // groupDeleteError adds an exit code and a hint to an error of balance.Delete.
