@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
@@ -31,16 +30,19 @@ func readStorage(ctx context.Context, a *cli.App, cfg status.Config) (*storageOb
 
 	ctx, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
 	defer cancel()
-	nc.SetErrorHandler(func(*nats.Conn, *nats.Subscription, error) { cancel() }) // a denied request gets no reply
 
 	total := new(storageObject)
 	for _, name := range kv.Streams(kv.Name(cfg.Cluster, cfg.Env)) {
-		stream, err := js.Stream(ctx, name)
+		var stream jetstream.Stream
+		err := untilRefused(ctx, nc, func(ctx context.Context) (err error) {
+			stream, err = js.Stream(ctx, name)
+			return err
+		})
 		if errors.Is(err, jetstream.ErrStreamNotFound) {
 			continue
 		}
 		if err != nil {
-			return nil, cmp.Or(nc.LastError(), err)
+			return nil, err
 		}
 		info := stream.CachedInfo()
 		total.StoredBytes += info.State.Bytes

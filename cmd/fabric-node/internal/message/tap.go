@@ -16,12 +16,12 @@ import (
 	"github.com/natsfabric/natsfabric/internal/names"
 )
 
-// tapSideEffects says what changes for other members while tap subscribes to a class. Other classes have no
-// side effect.
+// tapSideEffects says what changes for other members while tap subscribes to a class. It omits
+// the default classes, whose only side effect is in the help.
 var tapSideEffects = map[string]string{
 	"u": "a send to an absent process is not reported, and a request to it waits for its timeout",
 	"q": "an anycast that nobody serves waits for its timeout",
-	"g": "a query to a topic without subscribers waits for --silence or its timeout",
+	"r": "a crashed member is noticed only when its lease expires",
 	"y": "a fabric that starts while nobody is connected takes one lease longer",
 }
 
@@ -47,7 +47,7 @@ receiver. That has a side effect for some of the classes of --class:
   b   broadcasts
   g   topics: a query to a topic without subscribers waits
   q   anycasts: a request to a service that nobody serves waits
-  r   replies
+  r   replies: a crashed member is noticed only when its lease expires
   y   the fabric's own signals: its first start takes one lease longer
   kv  changes of the bucket`,
 		Example: `  fabric-node tap -k shop --print
@@ -64,7 +64,7 @@ receiver. That has a side effect for some of the classes of --class:
 				return exit.Usagef("--class: name at least one of %s", strings.Join(TapClasses, ", "))
 			}
 			for _, class := range slices.Compact(slices.Sorted(slices.Values(classes))) {
-				if what, ok := tapSideEffects[class]; ok && class != "g" {
+				if what, ok := tapSideEffects[class]; ok {
 					a.Note("while this listens to class %s, %s", class, what)
 				}
 			}
