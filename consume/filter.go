@@ -65,7 +65,7 @@ func subjectsOf(f *consumerecord.Filter, parts []int) (filters []string) {
 		for _, subject := range subjects {
 			narrowed = append(narrowed, narrowFilter(subject, f.PartitionToken, strconv.Itoa(part))...)
 		}
-		filters = append(filters, dropCovered(narrowed)...)
+		filters = append(filters, names.DropCovered(narrowed)...) // the server refuses a covered filter
 	}
 	if len(filters) == 0 { // no filter at all would select everything
 		return f.Subjects
@@ -85,30 +85,6 @@ func narrowFilter(filter string, position int, value string) []string {
 	}
 	tokens[position-1] = value
 	return []string{strings.Join(tokens, ".")}
-}
-
-// filterCovers reports whether wide matches every subject that narrow matches.
-func filterCovers(wide, narrow string) bool {
-	w, n := strings.Split(wide, "."), strings.Split(narrow, ".")
-	for i, t := range w {
-		switch {
-		case i == len(n):
-			return false
-		case t == ">":
-			return true
-		case n[i] == ">" || t != "*" && t != n[i]:
-			return false
-		}
-	}
-	return len(w) == len(n)
-}
-
-// dropCovered returns the filters sorted, and without those that another one covers. The server refuses such a list.
-func dropCovered(filters []string) []string {
-	unique := slices.Compact(slices.Sorted(slices.Values(filters)))
-	return slices.DeleteFunc(slices.Clone(unique), func(narrow string) bool {
-		return slices.ContainsFunc(unique, func(wide string) bool { return wide != narrow && filterCovers(wide, narrow) })
-	})
 }
 
 // validFilter reports whether filter is a subject in which wildcards are allowed.

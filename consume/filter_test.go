@@ -25,14 +25,14 @@ func FuzzSubjectsOf(f *testing.F) {
 		if !names.Literal(subject) || (Config{Subjects: []string{first, second}, PartitionToken: position}).checkFilter() != nil || position == 0 {
 			return
 		}
-		filter, parts := &consumerecord.Filter{Subjects: dropCovered([]string{first, second}), PartitionToken: position, Partitions: 4}, []int{1, 3}
+		filter, parts := &consumerecord.Filter{Subjects: names.DropCovered([]string{first, second}), PartitionToken: position, Partitions: 4}, []int{1, 3}
 		filters := subjectsOf(filter, parts)
 		matches := slices.ContainsFunc(filters, func(s string) bool { return names.Matches(subject, s) })
 		belongs := slices.Contains(parts, partitionOfMessage(filter, &Message{Subject: subject}, 4))
 		if fallback := slices.Equal(filters, filter.Subjects); belongs && !matches || matches && !belongs && !fallback {
 			t.Errorf("%q of %v: the filters %q match: %t, but it belongs to the partitions: %t", subject, filter, filters, matches, belongs)
 		}
-		if len(dropCovered(filters)) != len(filters) {
+		if len(names.DropCovered(filters)) != len(filters) {
 			t.Errorf("one of the filters %q covers another", filters)
 		}
 	})

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/consumerecord"
+	"github.com/natsfabric/natsfabric/internal/names"
 )
 
 // These match the tokens of a subject transform's destination that give a partition number, and that copy a wildcard.
@@ -22,7 +23,7 @@ var (
 // newStreamFilter returns the filter that cfg asks for, or nil if the members read the whole stream. It checks cfg against the
 // stream's subject transforms.
 func newStreamFilter(cfg Config, stream jetstream.StreamConfig) (*consumerecord.Filter, error) {
-	f := &consumerecord.Filter{Subjects: dropCovered(cfg.Subjects), PartitionToken: cfg.PartitionToken, Partitions: consumerecord.DefaultPartitions}
+	f := &consumerecord.Filter{Subjects: names.DropCovered(cfg.Subjects), PartitionToken: cfg.PartitionToken, Partitions: consumerecord.DefaultPartitions}
 	if len(f.Subjects) == 0 || f.Subjects[0] == ">" {
 		f.Subjects = nil
 	}
@@ -159,7 +160,7 @@ func checkSubjects(filters []string, stream jetstream.StreamConfig) error {
 	}
 	stored := stream.Subjects
 	if t := stream.SubjectTransform; t != nil {
-		stored = slices.DeleteFunc(slices.Clone(stored), func(s string) bool { return filterCovers(cmp.Or(t.Source, ">"), s) })
+		stored = slices.DeleteFunc(slices.Clone(stored), func(s string) bool { return names.Covers(cmp.Or(t.Source, ">"), s) })
 		stored = append(stored, destinationFilter(t.Destination))
 	}
 	for _, filter := range filters {
