@@ -3,16 +3,13 @@ package admin
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 
-	"github.com/nats-io/nats.go"
 	"github.com/spf13/cobra"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
-	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -56,11 +53,11 @@ func listFabrics(ctx context.Context, a *cli.App, cfg status.Config) error {
 	limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
 	defer cancel()
 	nc := cmp.Or(cfg.Control, cfg.Conn)
-	nc.SetErrorHandler(func(*nats.Conn, *nats.Subscription, error) { cancel() }) // the server does not reply to a request that it denies
-	all, err := cli.FabricsOn(limited, nc, cfg.Domain)
-	if denied := nc.LastError(); err != nil && errors.Is(denied, nats.ErrPermissionViolation) {
-		err = fmt.Errorf("%w: %w", fabric.ErrPermission, denied)
-	}
+	var all []cli.FabricName
+	err := untilRefused(limited, nc, func(ctx context.Context) (err error) {
+		all, err = cli.FabricsOn(ctx, nc, cfg.Domain)
+		return err
+	})
 	if err != nil {
 		return fmt.Errorf("list the streams: %w", err)
 	}
