@@ -8,6 +8,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
+// removalTime is how long a group's coordinator may need to learn that a lease has expired.
+const removalTime = 2 * time.Second
+
 // coordinatorSettings are those settings of the coordinator that decide whom a group admits.
 type coordinatorSettings struct {
 	pid        string
@@ -15,7 +18,9 @@ type coordinatorSettings struct {
 	partitions int
 	fixed      bool // Config.FixedPartitions
 	passive    bool
-	lease      time.Duration
+	// refusalDelay is how long an overruled coordinator waits. It must outlast the lease of any
+	// member, which may be much longer than the coordinator's, and the removal of that member.
+	refusalDelay time.Duration
 }
 
 // A settingsDecision has the settings of a group's next view, and the members that disagree.
@@ -57,11 +62,11 @@ func (p viewPlanner) decideSettings(before *roster.View, members []*roster.Membe
 
 		// Those who overrule the coordinator may all have been killed, which shows only once
 		// somebody has watched their leases expire. A process that is refused at once would exit
-		// before that, at every start. Two leases are enough, unless theirs are much longer.
+		// before that, at every start.
 		var delay time.Duration
 		likeCoordinator := m.Kind == own.kind && m.Parts == own.partitions
 		if overruled && likeCoordinator && !m.Away {
-			delay = max(2*own.lease-p.uptime[membershipOf(m)], 0)
+			delay = max(own.refusalDelay-p.uptime[membershipOf(m)], 0)
 		}
 		d.refusals[m.PID] = delay
 	}

@@ -145,7 +145,7 @@ func TestDecideSettings(t *testing.T) {
 			p.uptime[membershipOf(m)] = uptime
 			p.ended[membershipOf(&listed)] = proc.state == reserved || proc.state == restarted
 			p.coordinator = coordinatorSettings{
-				pid: m.PID, kind: m.Kind, partitions: m.Parts, fixed: tt.fixed, passive: m.Passive, lease: ttl,
+				pid: m.PID, kind: m.Kind, partitions: m.Parts, fixed: tt.fixed, passive: m.Passive, refusalDelay: 2 * ttl,
 			}
 		}
 

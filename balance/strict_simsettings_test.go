@@ -37,7 +37,7 @@ func (s *sim) newcomerSettings() simSettings {
 func (p *simProc) configure(planner *viewPlanner, members []*roster.Member) {
 	planner.coordinator = coordinatorSettings{
 		pid: p.pid, kind: p.settings.kind, partitions: p.settings.partitions,
-		fixed: p.settings.partitions > 0, lease: simLease * time.Microsecond,
+		fixed: p.settings.partitions > 0, refusalDelay: 2 * simLease * time.Microsecond,
 	}
 	planner.uptime = map[membershipID]time.Duration{}
 	for _, m := range members {
