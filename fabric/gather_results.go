@@ -38,7 +38,7 @@ type queries struct {
 	maxBytes int64
 	refused  atomic.Uint64
 
-	mu       sync.Mutex // guards m, and what the queries have received
+	mu       sync.Mutex // guards bySecret, and what the queries have received
 	bySecret map[string]*query
 }
 

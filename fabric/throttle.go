@@ -6,7 +6,8 @@ import (
 )
 
 // A throttle runs at most one function per second. Of several that are submitted within that second, only
-// the last runs, when the second is over.
+// the last runs, when the second is over. Unlike faultlog.Throttle, it also limits actions
+// other than logging.
 type throttle struct {
 	mu      sync.Mutex // guards the fields below
 	last    time.Time
