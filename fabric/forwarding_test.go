@@ -172,3 +172,31 @@ func TestRetriedMessageIsForwardedOnce(t *testing.T) {
 		}
 	})
 }
+
+// After Done, later batches reuse the memory of a message's batch. That must not change which
+// message it is, or it would be stored twice, or be taken for another sender's and dropped.
+func TestMailKeepsItsIdentityAfterDone(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, relay := join(t, s, writer), join(t, s, "b", mailbox)
+		var kept []*fabric.Message
+		for range 8 { // a sync.Pool does not reuse every item
+			texts := numbers(3)
+			storeMailFrame(t, s, a, "b", texts...)
+			skipFirst(t, relay)
+			for range texts {
+				m := receiveMail(t, relay)
+				forward(t, relay, "last", *m)
+				done(t, m, nil)
+				kept = append(kept, m)
+			}
+		}
+
+		for _, m := range kept {
+			forward(t, relay, "last", *m)
+		}
+		if got := waitingMail(t, relay, "last"); got != len(kept) {
+			t.Errorf("%d messages are stored, want %d", got, len(kept))
+		}
+	})
+}

@@ -4,13 +4,15 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/work"
 )
 
 // A sweep reads the whole backlog, so it is due only when it can drop something, and not too often.
 func TestSweepIsDueAtTheEarliestDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := &keyQueues{
-			workers: &handlerRunner{}, inbox: newInbox(Inbox{}),
+			workers: &handlerRunner{}, inbox: newInbox(Inbox{}, new(work.Tracker)),
 			waiting: map[string][]*Message{"hung": nil}, sweptDeadlines: map[string][]time.Time{},
 		}
 		for _, milliseconds := range []uint64{5000, 0, 1000, 1001} {

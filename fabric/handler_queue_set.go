@@ -32,6 +32,12 @@ func (s *queueSet) all() []*handlerQueue {
 	return slices.Clone(s.open)
 }
 
+// services returns a snapshot of the queues of services.
+func (s *queueSet) services() *queueSet {
+	isOther := func(q *handlerQueue) bool { return q.kind != serviceQueue }
+	return &queueSet{open: slices.DeleteFunc(s.all(), isOther)}
+}
+
 // stats adds the counters of all queues to sum, including closed ones.
 func (s *queueSet) stats(sum *Stats) {
 	s.mu.Lock()

@@ -188,3 +188,38 @@ func TestDrainSaysWhatItWaitsFor(t *testing.T) {
 		receiveMail(t, n) // ends Drain
 	})
 }
+
+// The sender of each of these messages got nil, so it will not send it again.
+func TestShutdownHidesNoAcceptedMessage(t *testing.T) {
+	natstest.Medium(t)
+	modes := []fabric.Mode{fabric.Fast, fabric.Reliable, fabric.Acked}
+	joinWithMessages := func(t *testing.T, s *natstest.Server) *fabric.Node {
+		a, _, b := joinTwo(t, s)
+		for _, mode := range modes {
+			mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: mode})
+			mustFlush(t, t.Context(), a)
+		}
+		return b
+	}
+
+	natstest.RunBubble(t, "Leave keeps it", func(t *testing.T, s *natstest.Server) {
+		n := joinWithMessages(t, s)
+		natstest.Check(t, n.Leave(t.Context()))
+		for _, want := range modes {
+			if m, err := n.Receive(t.Context()); err != nil || m.Mode != want {
+				t.Errorf("Receive = %v, %v, want a message of mode %v", m, err, want)
+			}
+		}
+	})
+	natstest.RunBubble(t, "Drain counts it", func(t *testing.T, s *natstest.Server) {
+		n := joinWithMessages(t, s)
+		go n.Handle(t.Context(), 1, func(context.Context, *fabric.Message) ([]byte, error) {
+			time.Sleep(time.Second)
+			return nil, fabric.ErrDraining
+		})
+		err := n.Drain(t.Context())
+		if lost, ok := errors.AsType[*fabric.DrainError](err); !ok || lost.Unhandled != len(modes) {
+			t.Errorf("Drain = %v, want %d unhandled messages", err, len(modes))
+		}
+	})
+}

@@ -4,8 +4,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/faultlog"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -23,6 +25,40 @@ func TestCleanLeaveLogsNoError(t *testing.T) {
 		const want = "msg=left pid=a\n"
 		if got, _ := left.Load().(string); !strings.HasSuffix(got, want) {
 			t.Errorf("logged %q, want a line that ends with %q", got, want)
+		}
+	})
+}
+
+// An overloaded inbox becomes full again after each message that the program takes.
+func TestFullInboxIsLoggedAtALimitedRate(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		var lines atomic.Int64
+		log := logHook(func(line string) {
+			if strings.Contains(line, "inbox full") {
+				lines.Add(1)
+			}
+		})
+		a, _, b := joinTwo(t, s, func(c *fabric.Config) {
+			c.Inbox = fabric.Inbox{Messages: 1, OnFull: fabric.Reject}
+			c.Logger = log.logger()
+		})
+
+		for i, awaitSummary := range []func(){
+			func() { time.Sleep(faultlog.Interval) },
+			func() { natstest.Check(t, b.Leave(t.Context())) },
+		} {
+			for range 3 * faultlog.MaxLines {
+				for range 2 {
+					mustSend(t, t.Context(), a, "b", nil)
+					time.Sleep(time.Millisecond)
+				}
+				natstest.Must(b.Receive(t.Context()))(t)
+			}
+			awaitSummary()
+			if got := lines.Swap(0); got != faultlog.MaxLines+1 {
+				t.Errorf("overload %d logged %d lines, want %d and a summary", i, got, faultlog.MaxLines)
+			}
 		}
 	})
 }

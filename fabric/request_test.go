@@ -343,3 +343,13 @@ func TestForgedNoRespondersIsIgnored(t *testing.T) {
 		t.Errorf("%+v, want %d invalid", got, want)
 	}
 }
+
+func TestEndlessTimeoutDoesNotOverflow(t *testing.T) {
+	ctx, cancel := context.WithDeadline(t.Context(), time.Now().AddDate(1000, 0, 0))
+	defer cancel()
+	for _, kind := range []wire.Kind{wire.KindRequest, wire.KindHandle} {
+		if got, want := timeoutMillis(ctx, kind), uint64(maxSenderTimeout.Milliseconds()); got != want {
+			t.Errorf("the timeout of kind %c is %d ms, want %d", kind, got, want)
+		}
+	}
+}
