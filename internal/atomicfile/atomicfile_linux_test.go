@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 )
 
@@ -37,5 +38,16 @@ func TestWriteWithFailingDirectorySync(t *testing.T) {
 				t.Errorf("got %v, want %v", err, tt.want)
 			}
 		})
+	}
+}
+
+func TestImpossibleSyncIsNoFault(t *testing.T) {
+	for errno, want := range map[syscall.Errno]bool{
+		syscall.EINVAL: true, syscall.ENOTSUP: true, syscall.ENOSYS: true, syscall.EACCES: true,
+		syscall.EIO: false, syscall.ENOSPC: false,
+	} {
+		if got := isSyncImpossible(&fs.PathError{Op: "sync", Err: errno}); got != want {
+			t.Errorf("%v: got %t, want %t", errno, got, want)
+		}
 	}
 }
