@@ -16,8 +16,9 @@ const notTruncated = math.MaxUint64
 
 // mayReuseSequence reports whether m was stored after tail, although its sequence is not higher.
 // Either the stream has lost its end, or the server's clock has gone back; intactUpTo tells which.
-func mayReuseSequence(m *Message, tail consumerecord.StreamTail) bool {
-	return m.Sequence <= tail.Last && m.Time.After(tail.LastAt)
+// Once the clock is known to be the cause, the result is false. The caller holds c.mu.
+func (c *Consumer) mayReuseSequence(m *Message, tail consumerecord.StreamTail) bool {
+	return c.clockWentBackBefore <= m.Sequence && m.Sequence <= tail.Last && m.Time.After(tail.LastAt)
 }
 
 // intactUpTo returns, for each tail in list, up to which sequence the stream still has the messages that it
