@@ -3,16 +3,9 @@ package main
 import (
 	"bytes"
 	"fmt"
-	"os"
-	"os/signal"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
-	"github.com/spf13/cobra"
-
-	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
@@ -32,11 +25,7 @@ func (p *pager) Write(text []byte) (int, error) {
 
 func TestHistoryWaitsForAPager(t *testing.T) {
 	natstest.Gate(t)
-	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, os.Interrupt) // the goroutines of os/signal must not start in a bubble
-	signal.Stop(signals)
-
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+	withCommandInFakeTime(t, func(t *testing.T, s *natstest.Server, runLine lineRunner) {
 		// A shorter history is read whole before its first event is printed.
 		const terms = 2100
 		node := joinShop(t, "", "web-1", func(c *fabric.Config) { c.NATS = s.Link().Options() })
@@ -47,17 +36,8 @@ func TestHistoryWaitsForAPager(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second) // the history is recorded in the background
 
-		root := func(a *cli.App) *cobra.Command {
-			a.NATS = []nats.Option{nats.InProcessServer(s.Provider())}
-			return newRoot(a)
-		}
-		// Nothing dials this address. The default one would use the user's saved login.
-		args := strings.Fields("history -k shop -s nats://127.0.0.1:1 -o ndjson")
 		var out pager
-		var errs output
-		if code, _ := cli.Run(t.Context(), root, args, strings.NewReader(""), &out, &errs); code != exit.OK {
-			t.Errorf("exit code %d, want 0: %s", code, errs.String())
-		}
+		runLine(exit.OK, "history -o ndjson", &out)
 		if out.lines < 2*terms {
 			t.Errorf("got %d events, want at least %d", out.lines, 2*terms)
 		}
