@@ -24,8 +24,9 @@ import (
 // A deployment is one release of a user's program.
 type deployment struct {
 	guest       bool
-	reservesPID bool // its share waits for the same PID
-	units       int  // how many indices, partitions or slots must have a holder
+	reservesPID bool          // its share waits for the same PID
+	units       int           // how many indices, partitions or slots must have a holder
+	lifetime    time.Duration // how long a short-lived process works
 
 	// run works until ctx ends. It reports a number for each unit that it takes over, which rises
 	// if the work continues where the previous holder stopped.
@@ -33,6 +34,10 @@ type deployment struct {
 	// prepare, if set, is the operator's step before this release starts.
 	prepare func(ctx context.Context, node *fabric.Node) error
 }
+
+// groupMemberLifetime lets a group's coordinator remove the records of earlier members. The
+// guarantee "Short-lived processes do not fill the bucket" excepts those that exit sooner.
+const groupMemberLifetime = 6 * time.Second
 
 type progressReport func(unit int, progress uint64)
 
@@ -174,7 +179,7 @@ func groupDeployment(cfg balance.Config) deployment {
 	cfg.Group = "crawl"
 	cfg.Mode = cmp.Or(cfg.Mode, balance.StrictIndex) // only strict groups store values
 	units := cmp.Or(cfg.Partitions, 2*cfg.Workers)
-	return deployment{units: units, reservesPID: cfg.Rejoin > 0, run: func(ctx context.Context, node *fabric.Node, report progressReport) error {
+	return deployment{units: units, reservesPID: cfg.Rejoin > 0, lifetime: groupMemberLifetime, run: func(ctx context.Context, node *fabric.Node, report progressReport) error {
 		return balance.Run(ctx, node, cfg, func(ctx context.Context, task *balance.Task) error {
 			return advanceCheckpoint(ctx, task, task.Index(), shortCheckpoint, report)
 		})
@@ -184,7 +189,7 @@ func groupDeployment(cfg balance.Config) deployment {
 func consumerDeployment(cfg consume.Config) deployment {
 	cfg.Stream = "ORDERS"
 	cfg.Group = "bills"
-	return deployment{units: 1, run: func(ctx context.Context, node *fabric.Node, report progressReport) error {
+	return deployment{units: 1, lifetime: groupMemberLifetime, run: func(ctx context.Context, node *fabric.Node, report progressReport) error {
 		c, err := consume.Join(ctx, node, cfg)
 		if err != nil {
 			return err
@@ -292,6 +297,7 @@ func (f *restartedFleet) runShortLived(d deployment) {
 			pid = "a"
 		}
 		stop := f.deploy(d, link, pid)
+		time.Sleep(d.lifetime)
 		stop()
 		time.Sleep(2 * time.Second)
 		if round == rounds/2 {

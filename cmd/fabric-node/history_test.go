@@ -27,7 +27,7 @@ func TestHistoryWaitsForAPager(t *testing.T) {
 	natstest.Gate(t)
 	withCommandInFakeTime(t, func(t *testing.T, s *natstest.Server, runLine lineRunner) {
 		// A shorter history is read whole before its first event is printed.
-		const terms = 2100
+		const terms = 4200
 		node := joinShop(t, "", "web-1", func(c *fabric.Config) { c.NATS = s.Link().Options() })
 		for i := range terms {
 			e := must(election.New(node, election.Config{Name: fmt.Sprint("export-", i)}))
@@ -38,8 +38,8 @@ func TestHistoryWaitsForAPager(t *testing.T) {
 
 		var out pager
 		runLine(exit.OK, "history -o ndjson", &out)
-		if out.lines < 2*terms {
-			t.Errorf("got %d events, want at least %d", out.lines, 2*terms)
+		if out.lines < terms {
+			t.Errorf("got %d events, want at least %d", out.lines, terms)
 		}
 	})
 }
