@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -112,34 +114,76 @@ func TestDrainDeliversReliableMessagesToItself(t *testing.T) {
 
 func TestDrainAwaitsAStreamThatOutlivesItsHandler(t *testing.T) {
 	natstest.Medium(t)
+	const finishTimeout, never = 2, 3600
+	// Times are in seconds since Drain began. A call keeps it in step 2 until callEnds.
 	for name, tt := range map[string]struct {
-		closeAfter time.Duration
-		want       error
+		callEnds, arrives, opens, closes int
+		surplusCall                      bool // runs from second 3 to 6
 	}{
-		"a transfer":     {closeAfter: 2 * time.Second},
-		"idle in a pool": {closeAfter: time.Hour, want: fabric.ErrStreamAborted},
+		"a transfer":                {opens: 1, closes: 2},
+		"after FinishTimeout":       {opens: 3, closes: 4},
+		"beside a surplus call":     {callEnds: 4, surplusCall: true, opens: 5, closes: 10},
+		"long and surplus":          {callEnds: 4, arrives: 3, opens: 3, closes: 10},
+		"idle in a pool":            {opens: 1, closes: never},
+		"idle and surplus":          {callEnds: 4, arrives: 3, opens: 5, closes: never},
+		"idle after a surplus call": {callEnds: 4, surplusCall: true, arrives: 3, opens: 7, closes: never},
 	} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
-			a, _, b := joinTwo(t, s)
-			began := time.Now()
-			drained := drainWithHandler(t, a, func(ctx context.Context) error {
-				stream, err := a.OpenStream(context.WithoutCancel(ctx), "b", "file", -1)
+			var warned atomic.Bool
+			a, _, b := joinTwo(t, s, func(c *fabric.Config) {
+				c.FinishTimeout = finishTimeout * time.Second
+				c.Logger = logHook(func(line string) {
+					if strings.Contains(line, "outlived their handlers") {
+						warned.Store(true)
+					}
+				}).logger()
+			})
+			ctx, began := within(t, time.Minute), time.Now()
+			until := func(second int) time.Duration { return time.Duration(second)*time.Second - time.Since(began) }
+			go a.Handle(ctx, 2, func(_ context.Context, m *fabric.Message) ([]byte, error) {
+				time.Sleep(until(int(m.Data[0])))
+				return nil, nil
+			})
+			go b.Handle(ctx, 2, func(ctx context.Context, m *fabric.Message) ([]byte, error) {
+				if len(m.Data) > 0 {
+					_, err := b.Request(ctx, "a", m.Data)
+					return nil, err
+				}
+				time.Sleep(until(tt.opens))
+				stream, err := b.OpenStream(context.WithoutCancel(ctx), "a", "file", -1)
 				if err != nil {
-					return err
+					return nil, err
 				}
 				err = stream.AwaitAccept(ctx)
-				time.AfterFunc(tt.closeAfter, func() { stream.Close() })
-				return err
+				time.AfterFunc(until(tt.closes), func() { stream.Close() })
+				return nil, err
 			})
 
-			stream := natstest.Must(b.AcceptStream(t.Context()))(t)
-			if _, err := io.ReadAll(stream); !errors.Is(err, tt.want) {
-				t.Errorf("the reader got %v, want %v", err, tt.want)
+			go b.Request(ctx, "a", []byte{byte(tt.callEnds)})
+			time.AfterFunc(until(tt.arrives), func() { a.Send(ctx, "b", nil) })
+			if tt.surplusCall {
+				time.AfterFunc(until(3), func() { a.Send(ctx, "b", []byte{6}) })
+			}
+			time.Sleep(100 * time.Millisecond)
+			drained := natstest.Go(func() error { return b.Drain(ctx) })
+
+			var want error
+			ends := tt.closes
+			if tt.closes == never {
+				want = fabric.ErrStreamAborted
+				ends = tt.opens + finishTimeout
+			}
+			stream := natstest.Must(a.AcceptStream(ctx))(t)
+			if _, err := io.ReadAll(stream); !errors.Is(err, want) {
+				t.Errorf("the reader got %v, want %v", err, want)
 			}
 			stream.Close()
 			natstest.Check(t, <-drained)
-			if took, limit := time.Since(began), fabric.DefaultFinishTimeout+time.Second; took > limit {
-				t.Errorf("Drain took %v, want at most %v", took, limit)
+			if until(ends+1) < 0 {
+				t.Errorf("Drain took %v, want about %d s", time.Since(began), ends)
+			}
+			if got := warned.Load(); got != (want != nil) {
+				t.Errorf("warned = %t, want %t", got, !got)
 			}
 		})
 	}
