@@ -201,18 +201,18 @@ func (c startCase) run(t *testing.T, stores []string, login nats.Option) {
 		return
 	}
 
-	var warning string // only Start writes it
+	var warning strings.Builder // only Start writes it
 	cfgs[0].Logger = natstest.OnLog(func(r slog.Record) {
 		for attr := range r.Attrs {
 			if attr.Key == "accounts" || attr.Key == "listener" {
-				warning += attr.Value.String()
+				warning.WriteString(attr.Value.String())
 			}
 		}
 	})
 	srvs := startWithOptions(t, cfgs, c.options)
 	defer stopAtOnce(t, srvs)
-	if warning != c.warning {
-		t.Errorf("the start warns of %q, want %q", warning, c.warning)
+	if got := warning.String(); got != c.warning {
+		t.Errorf("the start warns of %q, want %q", got, c.warning)
 	}
 
 	// nats-server deletes a stream that it has loaded and not listed, but only after 30 s. So the
