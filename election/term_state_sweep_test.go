@@ -73,6 +73,8 @@ func (r *requestTap) observe(data []byte) {
 
 func TestLeaveSweepsOnlyIfItMust(t *testing.T) {
 	natstest.Long(t)
+	// At a whole second, the periodic read of a watch could follow the release.
+	const old = 11*time.Minute + 333*time.Millisecond
 	for _, c := range []struct {
 		name   string
 		kind   func(*fabric.Config)
@@ -82,9 +84,9 @@ func TestLeaveSweepsOnlyIfItMust(t *testing.T) {
 	}{
 		{name: "guest with a short value", kind: guest, value: "v"},
 		{name: "new member with a short value", kind: longLeaseMember, value: "v"},
-		{name: "old member with a long value", kind: longLeaseMember, value: pagedValue, age: 11 * time.Minute},
+		{name: "old member with a long value", kind: longLeaseMember, value: pagedValue, age: old},
 		{name: "new member with a long value", kind: longLeaseMember, value: pagedValue, sweeps: true},
-		{name: "old guest with a long value", kind: guest, value: pagedValue, age: 11 * time.Minute, sweeps: true},
+		{name: "old guest with a long value", kind: guest, value: pagedValue, age: old, sweeps: true},
 	} {
 		natstest.RunBubble(t, c.name, func(t *testing.T, s *natstest.Server) {
 			other := join(t, s, "other", c.kind)
