@@ -215,10 +215,10 @@ func problemLine(data string) string {
 func (n *troubleFabric) status() string {
 	code, out, errs := runCLI(n.t, n.args("status", "-o", "json")...)
 	if strings.Contains(out+errs, "NATS has no quorum") {
-		return "no quorum"
+		return natsWithoutQuorum
 	}
 	if code == 3 {
-		return "away"
+		return natsUnreachable
 	}
 	return problemLine(out)
 }
@@ -283,10 +283,10 @@ func (n *troubleFabric) compareMembers() string {
 func (n *troubleFabric) pageData() string {
 	_, text := get(n.t, n.page+"/status.json")
 	if strings.Contains(text, "NATS has no quorum") {
-		return "no quorum"
+		return natsWithoutQuorum
 	}
 	if strings.Contains(text, "the connection to NATS was lost") {
-		return "away"
+		return natsUnreachable
 	}
 	return problemLine(text)
 }

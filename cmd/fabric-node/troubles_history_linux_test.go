@@ -43,7 +43,7 @@ var historyTroubles = []trouble{{
 			}
 		}
 	},
-	problems: "away", doctor: 2, finding: `critical +connection`, alerts: "nats_unreachable",
+	problems: natsUnreachable, doctor: 2, finding: `critical +connection`, alerts: "nats_unreachable",
 	history: `(?s)2 members had no lease .*web-1 leads billing, term 2.*web-3 joined.*nightly succeeded`,
 }}
 

@@ -21,33 +21,47 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// A trouble is a fault in a fabric in which web-1 leads billing, and web-2 has the two indices of the group crawl.
+// A trouble is a fault, and what each of the operator's tools must report about it. It happens in a
+// fabric in which web-1 leads the election billing, and web-2 holds both indices of the group crawl.
 type trouble struct {
 	name    string
 	inCI    bool // it runs in CI, and not only in the nightly tests
 	cluster bool // there are three servers instead of one
 	setup   func(n *troubleFabric, o *server.Options)
-	begin   func(n *troubleFabric) (fix func()) // fix does what an operator does by hand; it may be nil
+	// begin causes the fault. fix does what an operator would do by hand to end it, and may be nil.
+	begin func(n *troubleFabric) (fix func())
 
-	problems string // matches all problems of status and of the page, as problemLine has them; "away" or "no quorum" if nothing can be read
-	doctor   int    // its exit code
-	finding  string // matches its output; default: the first cause
-	alerts   string // those that fire after ten minutes, as nameAlerts names them
-	history  string // matches the history from the beginning of the trouble on, after the fix
-	leader   string // who led billing while it lasted
+	// problems is a pattern for all problems that status and the dashboard show, in the format of
+	// problemLine. If they cannot read the fabric, it is natsUnreachable or natsWithoutQuorum.
+	problems string
+	doctor   int    // the exit code of doctor, or anyExitCode
+	finding  string // a pattern for the output of doctor; by default, the first cause in problems
+	alerts   string // the alerts that fire after ten minutes, in the format of nameAlerts
+	history  string // a pattern for the history since the fault began, which is read after the fix
+	leader   string // the leader of billing during the fault, if there is one
 
-	advised bool // after fix, the commands that the problems advise must be run to clear them
+	advised bool // after fix, the problems clear only when the commands that they advise have run
 	stays   bool // the problem is not expected to clear
 }
 
-const orphaned = ` > billing has had no leader since web-1 failed$`
+const (
+	// These stand for the problems if the fabric cannot be read.
+	natsUnreachable   = "cannot read the fabric: no connection"
+	natsWithoutQuorum = "cannot read the fabric: no quorum"
+
+	// anyExitCode means that the result of doctor depends on timing, and is not checked.
+	anyExitCode = -1
+
+	// billingLostItsLeader matches the consequence of a failure of web-1.
+	billingLostItsLeader = ` > billing has had no leader since web-1 failed$`
+)
 
 var troubles = slices.Concat([]trouble{{
-	name: "nothing", begin: func(*troubleFabric) func() { return nil }, problems: `^$`, leader: "web-1", finding: "no problem",
+	name: "healthy fabric", begin: func(*troubleFabric) func() { return nil }, problems: `^$`, leader: "web-1", finding: "no problem",
 }, {
 	name: "killed leader", inCI: true,
 	begin:    func(n *troubleFabric) func() { n.signal("web-1", syscall.SIGKILL); return nil },
-	problems: `^web-1 failed on \S+ \w+ ago and has not rejoined` + orphaned, doctor: 2, alerts: "member_failed no_leader",
+	problems: `^web-1 failed on \S+ \w+ ago and has not rejoined` + billingLostItsLeader, doctor: 2, alerts: "member_failed no_leader",
 	history: `web-1 failed: .*\nbilling has no leader: web-1 failed`, advised: true,
 }, {
 	name: "killed leader with a successor",
@@ -67,20 +81,20 @@ var troubles = slices.Concat([]trouble{{
 	problems: `^billing is a service, and has had no leader since the last one stopped$`, doctor: 2, alerts: "no_leader",
 	history: `(?s)billing has no leader: web-1 (resigned|left).*web-3 leads billing`,
 }, {
-	name: "stopped leader",
+	name: "paused leader",
 	begin: func(n *troubleFabric) func() {
 		n.signal("web-1", syscall.SIGSTOP)
 		return func() { n.signal("web-1", syscall.SIGCONT) }
 	},
-	problems: `^web-1 failed on \S+ \w+ ago: it is still connected, but does not renew its lease` + orphaned, doctor: 2, alerts: "member_hung no_leader",
+	problems: `^web-1 failed on \S+ \w+ ago: it is still connected, but does not renew its lease` + billingLostItsLeader, doctor: 2, alerts: "member_hung no_leader",
 	history: `(?s)web-1 had no lease for .*billing has no leader.*web-1 leads billing, term 2`,
 }, {
 	name:     "leader that is cut off",
 	begin:    func(n *troubleFabric) func() { n.proxy.Cut(); return n.proxy.Heal },
-	problems: `^web-1 failed [^>]*` + orphaned, doctor: 2, alerts: "member_hung no_leader",
+	problems: `^web-1 failed [^>]*` + billingLostItsLeader, doctor: 2, alerts: "member_hung no_leader",
 	history: `(?s)web-1 had no lease for \d+ \w+: no connection to NATS.*billing has no leader.*web-1 leads billing, term 2`,
 }, {
-	name: "all killed",
+	name: "all members killed",
 	begin: func(n *troubleFabric) func() {
 		n.signal("web-1", syscall.SIGKILL)
 		n.signal("web-2", syscall.SIGKILL)
@@ -89,9 +103,9 @@ var troubles = slices.Concat([]trouble{{
 	problems: `^the fabric has no members left > billing has had no leader .* > 2 of the 2 indices .* > web-\d failed .* > web-\d failed `, doctor: 2,
 	alerts: "group_unassigned member_failed no_leader no_members", history: `billing has no leader: web-1 failed`, advised: true,
 }, {
-	name: "server away", inCI: true,
+	name: "stopped server", inCI: true,
 	begin:    func(n *troubleFabric) func() { n.s.Stop(); return n.s.Start },
-	problems: "away", doctor: 2, finding: `critical +connection`, alerts: "nats_unreachable",
+	problems: natsUnreachable, doctor: 2, finding: `critical +connection`, alerts: "nats_unreachable",
 	history: `(?s)2 members had no lease for \d+ \w+: NATS was unreachable\nbilling has no leader: the lease of web-1 expired.*web-1 leads billing, term 2`,
 }, {
 	name: "full disk", inCI: true,
@@ -127,12 +141,12 @@ var troubles = slices.Concat([]trouble{{
 		n.cluster.Kill(2)
 		return func() { n.cluster.Start(1); n.cluster.Start(2) }
 	},
-	problems: "no quorum", doctor: 2, finding: `critical`, alerts: "nats_no_quorum",
+	problems: natsWithoutQuorum, doctor: 2, finding: `critical`, alerts: "nats_no_quorum",
 	history: `(?s)2 members had no lease for .*web-1 leads billing, term 2`,
 }, {
-	name: "only reporter killed", inCI: true,
+	name: "only process with metrics killed", inCI: true,
 	begin: func(n *troubleFabric) func() {
-		n.stopProcess("web-2") // as a fleet of units, which serve no metrics
+		n.stopProcess("web-2") // leaves only the systemd unit, which serves no metrics
 		n.signal("web", syscall.SIGKILL)
 		n.page = ""
 		return func() { n.startPage(); n.alerts("") }
@@ -151,7 +165,7 @@ var troubles = slices.Concat([]trouble{{
 	problems: `^the list of members is not being updated.*billing is a service`, doctor: 2, finding: `critical +fabric +the list of members is not being updated`,
 	alerts: "no_coordinator no_leader", history: "web-4 joined",
 }, {
-	name: "no permission",
+	name: "writes denied",
 	begin: func(n *troubleFabric) func() {
 		deny := func(subjects ...string) {
 			n.s.Tune(func(o *server.Options) {
@@ -163,10 +177,10 @@ var troubles = slices.Concat([]trouble{{
 		deny("$KV.>")
 		return func() { deny() }
 	},
-	problems: `^web-1 on \S+ has had no lease for \w+: NATS denies its writes` + orphaned, doctor: 2, alerts: "member_denied no_leader",
+	problems: `^web-1 on \S+ has had no lease for \w+: NATS denies its writes` + billingLostItsLeader, doctor: 2, alerts: "member_denied no_leader",
 	history: `(?s)web-1 failed.*billing has no leader.*web-1 leads billing, term \d`,
 }, {
-	name: "two fabrics of one name",
+	name: "two fabrics with the same name",
 	begin: func(n *troubleFabric) func() {
 		other := natstest.Start(n.t).URL()
 		n.member("web-3", other, "--elect", "reports")
@@ -184,7 +198,7 @@ var troubles = slices.Concat([]trouble{{
 	},
 	problems: `^$`, finding: "no problem", history: `(?s)the bucket was lost.*web-1 leads billing`, leader: "web-1",
 }, {
-	name: "slow link",
+	name: "member behind a slow link",
 	begin: func(n *troubleFabric) func() {
 		far := natstest.NewProxy(n.t, n.host, 1)
 		far.Delay(300 * time.Millisecond)
@@ -192,9 +206,9 @@ var troubles = slices.Concat([]trouble{{
 		n.until("status", `(?m)^far +0% `, func() string { _, out, _ := runCLI(n.t, n.args("status")...); return out })
 		return nil
 	},
-	problems: `^(far renews its lease late)?$`, doctor: -1, alerts: "*", stays: true, history: "far joined", leader: "web-1",
+	problems: `^(far renews its lease late)?$`, doctor: anyExitCode, alerts: "*", stays: true, history: "far joined", leader: "web-1",
 }, {
-	name: "clocks apart",
+	name: "client clock ahead of the server",
 	begin: func(n *troubleFabric) func() {
 		host := n.host
 		n.host = n.startClockSkewProxy()
@@ -202,7 +216,7 @@ var troubles = slices.Concat([]trouble{{
 	},
 	problems: `^$`, doctor: 1, finding: `warning +clock +this machine's clock is \S+ ahead of the server's`, leader: "web-1",
 }, {
-	name: "foreign record",
+	name: "record written by another program",
 	begin: func(n *troubleFabric) func() {
 		natstest.Must(n.jetStream().Publish(n.t.Context(), "$KV.fab_shop_production.c.e.reports", []byte("mine")))(n.t)
 		return func() {
@@ -213,28 +227,28 @@ var troubles = slices.Concat([]trouble{{
 }, {
 	name: "index without a worker",
 	begin: func(n *troubleFabric) func() {
-		n.start("look", "balance", "-i", "look", "-s", n.url("u"))
-		n.until("balance", `holds indices without a worker`, n.procs["look"].log.String)
-		return func() { n.stopProcess("look") }
+		n.start("no-worker", "balance", "-i", "no-worker", "-s", n.url("u"))
+		n.until("balance", `holds indices without a worker`, n.procs["no-worker"].log.String)
+		return func() { n.stopProcess("no-worker") }
 	},
-	problems: `^look holds 1 index of default, but runs no worker$`, doctor: 1, alerts: "group_member_idle", history: `look joined`, leader: "web-1",
+	problems: `^no-worker holds 1 index of default, but runs no worker$`, doctor: 1, alerts: "group_member_idle", history: `no-worker joined`, leader: "web-1",
 }, {
 	name: "dead letter",
 	begin: func(n *troubleFabric) func() {
-		node := joinShop(n.t, n.url("u"), "picky", func(c *fabric.Config) { c.Mailbox = fabric.Mailbox{On: true, Attempts: 1} })
+		node := joinShop(n.t, n.url("u"), "receiver", func(c *fabric.Config) { c.Mailbox = fabric.Mailbox{On: true, Attempts: 1} })
 		var fixed atomic.Bool
 		go node.Handle(n.t.Context(), 1, func(context.Context, *fabric.Message) ([]byte, error) {
 			if !fixed.Load() {
-				return nil, errors.New("no")
+				return nil, errors.New("the handler is broken")
 			}
 			return nil, nil
 		})
-		n.do(0, "send", "picky", "--mode", "durable", "x")
+		n.do(0, "send", "receiver", "--mode", "durable", "x")
 		return func() { fixed.Store(true) }
 	},
 	problems: `^1 durable message could not be handled`, advised: true, doctor: 1, alerts: "dead_letters", leader: "web-1",
 }, {
-	name: "mail for nobody",
+	name: "durable message for an absent PID",
 	begin: func(n *troubleFabric) func() {
 		n.member("web-3", n.url("u"), "--mailbox")
 		n.do(0, "send", "absent", "--mode", "durable", "x")
@@ -279,79 +293,100 @@ var troubles = slices.Concat([]trouble{{
 	problems: `^nightly failed on \S+ \w+ ago with exit code 4$`, doctor: 1, alerts: "job_failed", advised: true, history: `(?m)^nightly failed on host-a with exit code 4$`, leader: "web-1",
 }}, jobTroubles, consumerTroubles, historyTroubles)
 
-// TestTroubles causes each trouble, and checks what status, the dashboard, doctor, the alerts and the history say. It then
-// follows their advice, and checks that the problems clear.
+// TestTroubles causes each fault, and checks what status, the dashboard, doctor, the alerts and the
+// history report. It then follows their advice, and checks that the problems clear. Finally it opens
+// each server's store a week later, and checks that the history still knows who led during the fault.
 func TestTroubles(t *testing.T) {
 	natstest.Slow(t)
-	type kept struct {
-		store  string
-		moment time.Time
+	type savedStore struct {
+		dir         string
+		duringFault time.Time
 	}
-	stores := make([]kept, len(troubles))
-	dir := t.TempDir()
+	stores := make([]savedStore, len(troubles))
+	parent := t.TempDir()
+
 	t.Run("now", func(t *testing.T) {
-		turns := make(chan struct{}, 4) // leases run out if more share two cores
+		slots := make(chan struct{}, 4) // leases expire if more fabrics share two cores
 		for i, tr := range troubles {
 			t.Run(tr.name, func(t *testing.T) {
 				if !tr.inCI {
 					natstest.Campaign(t)
 				}
 				t.Parallel()
-				turns <- struct{}{}
-				defer func() { <-turns }()
+				slots <- struct{}{}
+				defer func() { <-slots }()
+
 				n := newTroubleFabric(t, tr)
-				moment := n.exercise(tr)
+				duringFault := n.exercise(tr)
 				n.end()
-				if tr.cluster { // a bubble has only one server
+				if tr.cluster { // natstest.BubbleAt opens the store of a single server
 					return
 				}
-				store := filepath.Join(dir, fmt.Sprint(i))
-				natstest.Check(t, os.CopyFS(store, os.DirFS(n.s.StoreDir())))
-				stores[i] = kept{store, moment}
+
+				dir := filepath.Join(parent, fmt.Sprint(i))
+				natstest.Check(t, os.CopyFS(dir, os.DirFS(n.s.StoreDir())))
+				stores[i] = savedStore{dir: dir, duringFault: duringFault}
 			})
 		}
 	})
-	for i, k := range stores {
-		if k.store == "" {
+
+	for i, store := range stores {
+		if store.dir == "" {
 			continue
 		}
 		t.Run("a week later/"+troubles[i].name, func(t *testing.T) {
-			natstest.BubbleAt(t, k.moment.AddDate(0, 0, 7), k.store, func(t *testing.T, s *natstest.Server) {
-				f, err := status.At(t.Context(), k.moment, status.Config{Conn: s.Connect(), Cluster: "shop"})
-				if err != nil || leaderOfBilling(f) != troubles[i].leader {
-					t.Errorf("the fabric was %+v, %v; want the leader %q", f, err, troubles[i].leader)
+			natstest.BubbleAt(t, store.duringFault.AddDate(0, 0, 7), store.dir, func(t *testing.T, s *natstest.Server) {
+				f, err := status.At(t.Context(), store.duringFault, status.Config{Conn: s.Connect(), Cluster: "shop"})
+				if err != nil {
+					t.Fatalf("reading the history of the fault: %v", err)
+				}
+				if got, want := leaderOfBilling(f), troubles[i].leader; got != want {
+					t.Errorf("leader of billing during the fault: got %q, want %q; the fabric was %+v", got, want, f)
 				}
 			})
 		})
 	}
 }
 
-// exercise begins a trouble, checks all tools, fixes it, and returns a moment in which it lasted.
-func (n *troubleFabric) exercise(tr trouble) (moment time.Time) {
-	n.pageData() // the page is open already
+// exercise causes a fault, checks what each tool reports, fixes the fault, and checks that the
+// problems clear. It returns a time at which the fault lasted.
+func (n *troubleFabric) exercise(tr trouble) (duringFault time.Time) {
+	n.pageData() // the operator has opened the dashboard before the fault
 	n.since = time.Now()
 	fix := tr.begin(n)
 	began := time.Now()
+
 	n.until("status", tr.problems, n.status)
-	first := time.Since(began)
+	statusDelay := time.Since(began)
 	if n.page != "" {
-		n.until("the page", tr.problems, n.pageData)
+		n.until("the dashboard", tr.problems, n.pageData)
 	}
-	n.t.Logf("status says so after %.1f s, and the page after %.1f s, with a lease of %v", first.Seconds(), time.Since(began).Seconds(), troubleLease)
+	n.t.Logf("status reported the fault after %.1f s, and the dashboard after %.1f s, with a lease of %v",
+		statusDelay.Seconds(), time.Since(began).Seconds(), troubleLease)
+
+	// Wait until the fault has had its effect on the leadership.
 	switch tr.problems {
-	case "away":
-		time.Sleep(troubleLease) // nothing can be asked whether the leases have run out
-	case "no quorum":
-		n.until("the metrics", `lease_remaining_seconds\S+ 0\n`, func() string { _, text := get(n.t, n.procs["web-2"].http+"/metrics"); return text })
+	case natsUnreachable:
+		time.Sleep(troubleLease) // without NATS, no tool can tell whether the leases have expired
+	case natsWithoutQuorum:
+		n.until("the metrics", `lease_remaining_seconds\S+ 0\n`, func() string {
+			_, metrics := get(n.t, n.procs["web-2"].http+"/metrics")
+			return metrics
+		})
 		time.Sleep(time.Until(began.Add(shippedLease + eventTimeTolerance))) // the leader may have renewed later than web-2
 	default:
-		n.until("leader", "^"+tr.leader+`\n?$`, func() string { _, out, _ := runCLI(n.t, n.args("leader", "billing")...); return out })
-		n.until("members, beside status", `^the same$`, n.compareMembers)
+		n.until("leader", "^"+tr.leader+`\n?$`, func() string {
+			_, out, _ := runCLI(n.t, n.args("leader", "billing")...)
+			return out
+		})
+		n.until("members and status, which must list the same processes", `^the same$`, n.compareMembers)
 	}
-	moment = time.Now()
-	if cause, _, _ := strings.Cut(strings.Trim(tr.problems, "^$"), " > "); tr.doctor >= 0 {
+	duringFault = time.Now()
+
+	if tr.doctor != anyExitCode {
 		if tr.finding == "" {
-			tr.finding = `(?m)^(critical|warning) +fabric +` + cause
+			firstCause, _, _ := strings.Cut(strings.Trim(tr.problems, "^$"), " > ")
+			tr.finding = `(?m)^(critical|warning) +fabric +` + firstCause
 		}
 		n.until("doctor", fmt.Sprintf(`^exit code %d\n(?s:.*)%s`, tr.doctor, tr.finding), func() string {
 			code, out, _ := runCLI(n.t, "doctor", "-k", "shop", "-s", "nats://"+n.host+n.otherServers, "--context", n.login)
@@ -359,6 +394,7 @@ func (n *troubleFabric) exercise(tr trouble) (moment time.Time) {
 		})
 	}
 	n.alerts(tr.alerts)
+
 	if fix != nil {
 		fix()
 	}
@@ -371,9 +407,10 @@ func (n *troubleFabric) exercise(tr trouble) (moment time.Time) {
 			n.alerts("")
 		}
 	}
+
 	n.until("history", tr.history, n.history)
-	n.until("history --at", "^"+tr.leader+"$", func() string { return n.leaderAt(moment) })
-	return moment
+	n.until("history --at", "^"+tr.leader+"$", func() string { return n.leaderAt(duringFault) })
+	return duringFault
 }
 
 func leaderOfBilling(f *status.Fabric) string {

@@ -15,8 +15,8 @@ func (s *Session) Known() int {
 	return len(s.claims)
 }
 
-// BeatOf is the beat on which leases are renewed.
-var BeatOf = renewalTick
+// RenewalTick returns the interval of the shared tick on which leases are renewed.
+var RenewalTick = renewalTick
 
 // Acquire is AcquireBy with a policy that has only a grace.
 func (c *Claim) Acquire(ctx context.Context, grace time.Duration) (*Grant, error) {

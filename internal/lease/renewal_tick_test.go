@@ -12,53 +12,69 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// TestRenewalsShareTicks: processes that began at any time renew on the beats that they
-// share, no less often than they must, and not all on the same ones.
+// Processes renew on a shared tick, whenever they have started, so that the server wakes up rarely.
+// That must neither delay a renewal nor make renewals much more frequent. Each process renews on
+// about every eighth tick, and they must not all choose the same one.
 func TestRenewalsShareTicks(t *testing.T) {
 	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		const every = ttl * 3 / 8
-		_, nc := connect(t, s)
+		const (
+			processes        = 20
+			interval         = ttl * 3 / 8
+			ticksPerInterval = 8
+		)
+		tick := lease.RenewalTick(ttl)
+
 		var mu sync.Mutex
-		renewed := map[string][]time.Time{}
+		renewals := map[string][]time.Time{} // by the subject of the session
+		_, nc := connect(t, s)
 		natstest.Subscribe(t, nc, "fab.test.production.kv.s.*", func(m *nats.Msg) {
 			mu.Lock()
 			defer mu.Unlock()
-			renewed[m.Subject] = append(renewed[m.Subject], time.Now())
+			renewals[m.Subject] = append(renewals[m.Subject], time.Now())
 		})
-		const procs = 20
+
 		var all []*proc
-		for i := range procs {
+		for i := range processes {
 			all = append(all, start(t, s, string(rune('a'+i))))
-			time.Sleep(rand.N(every))
+			time.Sleep(rand.N(interval))
 		}
-		from := time.Now().Add(every)
+		measureFrom := time.Now().Add(interval) // by then, every process has renewed once
 		time.Sleep(time.Minute)
+
 		mu.Lock()
 		defer mu.Unlock()
-		beat := lease.BeatOf(ttl)
-		slots, sum, n := map[time.Duration]bool{}, time.Duration(0), 0
-		for key, times := range renewed {
+		usedTicks := map[int]bool{} // by their position in the interval
+		var gapSum time.Duration
+		var gapCount int
+		for session, times := range renewals {
 			for i, at := range times[1:] {
-				if at.Before(from) {
+				if at.Before(measureFrom) {
 					continue
 				}
-				late := at.Sub(at.Truncate(beat))
-				if late > time.Millisecond {
-					t.Errorf("%s renewed %v after a beat of %v", key, late, beat)
+				if offset := at.Sub(at.Truncate(tick)); offset > time.Millisecond {
+					t.Errorf("%s renewed %v after a tick, want at most 1ms; the tick is %v", session, offset, tick)
 				}
-				if wait := at.Sub(times[i]); wait > every {
-					t.Errorf("%s renewed after %v, want at most %v", key, wait, every)
+				gap := at.Sub(times[i])
+				if gap > interval {
+					t.Errorf("%s renewed %v after its previous renewal, want at most %v", session, gap, interval)
 				}
-				slots[at.Sub(from.Truncate(beat))/beat%8] = true
-				sum, n = sum+at.Sub(times[i]), n+1
+
+				tickNumber := int(at.Sub(measureFrom.Truncate(tick)) / tick)
+				usedTicks[tickNumber%ticksPerInterval] = true
+				gapSum += gap
+				gapCount++
 			}
 		}
-		if len(renewed) != procs || len(slots) < 4 {
-			t.Errorf("%d renewed, on %d of 8 beats", len(renewed), len(slots))
+
+		if got := len(renewals); got != processes {
+			t.Errorf("got renewals from %d processes, want %d", got, processes)
 		}
-		if mean := sum / time.Duration(n); mean < every*97/100 {
-			t.Errorf("renewed each %v, want not much less than %v", mean, every)
+		if got, want := len(usedTicks), ticksPerInterval/2; got < want {
+			t.Errorf("got renewals on %d of the %d ticks of an interval, want at least %d", got, ticksPerInterval, want)
+		}
+		if got, want := gapSum/time.Duration(gapCount), interval*97/100; got < want {
+			t.Errorf("got a mean time of %v between renewals, want at least %v", got, want)
 		}
 		leave(t, all...)
 	})
