@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -46,6 +47,14 @@ type linkSpeed struct {
 }
 
 var _ nats.InProcessConnProvider = (*Link)(nil)
+
+// NewLink returns a link to whatever dial connects to, which is closed when the test ends. dial
+// must not block.
+func NewLink(t testing.TB, dial func() (net.Conn, error)) *Link {
+	l := newLink(dial)
+	t.Cleanup(l.close)
+	return l
+}
 
 func newLink(dial func() (net.Conn, error)) *Link {
 	return &Link{dial: dial, up: true, down: true, pipes: make(map[*pipe]struct{})}
