@@ -112,6 +112,70 @@ func TestDrainDeliversReliableMessagesToItself(t *testing.T) {
 	})
 }
 
+// The message begins while Drain flushes, and its parts need longer than that flush.
+func TestDrainDeliversALargeMessageToItself(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const roundTrip = 40 * time.Millisecond
+		a, link := joinLink(t, s, "a")
+		link.Delay(roundTrip)
+		var handled atomic.Int32
+		go a.Handle(t.Context(), 1, func(ctx context.Context, m *fabric.Message) ([]byte, error) {
+			if len(m.Data) > 0 {
+				handled.Add(1)
+				return nil, nil
+			}
+			time.Sleep(roundTrip / 2)
+			return nil, a.SendMsg(ctx, &fabric.Message{To: "a", Mode: fabric.Reliable, Data: make([]byte, 2<<20)})
+		})
+		mustSend(t, t.Context(), a, "a", nil)
+
+		if err := a.Drain(within(t, 20*time.Second)); err != nil {
+			t.Errorf("Drain = %v, want nil", err)
+		}
+		if got := handled.Load(); got != 1 {
+			t.Errorf("%d messages were handled, want 1", got)
+		}
+	})
+}
+
+// While Drain waits for a reconnecting receiver, a handler sends its own node more than the inbox
+// holds. Only the node's link to itself slows that handler down.
+func TestDrainKeepsBackpressureOnMessagesToItself(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const count, size = 16, 512 << 10
+		a := join(t, s, "a", func(c *fabric.Config) { c.Inbox.Bytes = 4 << 20 })
+		_, link := joinLink(t, s, "b")
+		await(t, a, "a", "b")
+		sendToB := establishLink(t, a, "b")
+		link.Sever()
+		time.AfterFunc(2*time.Second, link.Heal)
+		natstest.Check(t, sendToB(t.Context()))
+
+		var handled atomic.Int32
+		go a.Handle(t.Context(), 2, func(ctx context.Context, m *fabric.Message) (_ []byte, err error) {
+			time.Sleep(50 * time.Millisecond)
+			if len(m.Data) > 0 {
+				handled.Add(1)
+				return nil, nil
+			}
+			for i := 0; i < count && err == nil; i++ {
+				err = a.SendMsg(ctx, &fabric.Message{To: "a", Mode: fabric.Reliable, Data: make([]byte, size)})
+			}
+			return nil, err
+		})
+		mustSend(t, t.Context(), a, "a", nil)
+
+		if err := a.Drain(within(t, 20*time.Second)); err != nil {
+			t.Errorf("Drain = %v, want nil", err)
+		}
+		if got := handled.Load(); got != count {
+			t.Errorf("%d messages were handled, want %d", got, count)
+		}
+	})
+}
+
 func TestDrainAwaitsAStreamThatOutlivesItsHandler(t *testing.T) {
 	natstest.Medium(t)
 	const finishTimeout, never = 2, 3600
