@@ -339,15 +339,36 @@ func TestLeaderPublishesToARecreatedStream(t *testing.T) {
 	}
 }
 
+// The nats command allows direct reads by default, and nats.go does not.
+func TestLeaderPublishesToAStreamRecreatedWithoutDirectReads(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		js, _ := createOrdersStream(t, s.Connect(), func(c *jetstream.StreamConfig) { c.AllowDirect = true })
+		term := campaign(t, electionWithGrace(t, join(t, s, "a"), 0))
+		defer resign(t, term)
+		p := fence(t, js, term)
+
+		natstest.DeleteStream(t, js, "ORDERS")
+		_, stream := createOrdersStream(t, js.Conn())
+
+		publish(t, p, "1")
+		wantOrders(t, stream, 1)
+	})
+}
+
 // Both fences have the sequence 1, so the server would accept the deposed leader's message.
 func TestRecreatedStreamRefusesADeposedLeader(t *testing.T) {
 	natstest.Long(t)
-	for name, suspend := range map[string]bool{"lost term": false, "suspended term": true} {
+	for name, tt := range map[string]struct{ suspend, hadDirectReads bool }{
+		"lost term":            {},
+		"suspended term":       {suspend: true},
+		"no more direct reads": {hadDirectReads: true},
+	} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
-			js, _ := createOrdersStream(t, s.Connect())
+			js, _ := createOrdersStream(t, s.Connect(), func(c *jetstream.StreamConfig) { c.AllowDirect = tt.hadDirectReads })
 			a, link := joinLink(t, s, "a")
 			e := electionWithGrace(t, a, 0)
-			if suspend {
+			if tt.suspend {
 				e = electionWithHoldOnSuspend(t, a)
 			}
 			terms := make(chan *election.Term)
