@@ -1,6 +1,7 @@
 package kv_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 	"sync"
@@ -49,6 +50,46 @@ func TestHistoryNeverReservesMoreThanItKeeps(t *testing.T) {
 			natstest.Check(t, b.History().Ensure(t.Context(), 0))
 
 			if got := reserved(); got != tt.want {
+				t.Errorf("the history has %d MiB, want %d", got>>20, tt.want>>20)
+			}
+		})
+	}
+}
+
+// For an account without tiers, nats-server 2.14.11 and 2.15.4 report the reservations of all
+// replicas, and earlier releases those of one. The test triples the figure of a single server.
+func TestHistorySizeInAnAccountWithReservations(t *testing.T) {
+	natstest.Medium(t)
+	for _, tt := range []struct {
+		name, limits           string
+		reserved, factor, want int64
+	}{
+		{name: "roomy", limits: "max_file: 2G", reserved: 800 << 20, factor: 1, want: kv.HistoryBytes},
+		{name: "roomy, all replicas reported", limits: "max_file: 2G", reserved: 800 << 20, factor: 3, want: kv.HistoryBytes},
+		{name: "crowded", limits: "max_file: 1G", reserved: 800 << 20, factor: 1, want: 1 << 20},
+		{name: "crowded, all replicas reported", limits: "max_file: 1G", reserved: 800 << 20, factor: 3, want: 1 << 20},
+		{name: "crowded, small streams", limits: "max_file: 600MB, disk_max_stream_bytes: 200MB", reserved: 200 << 20, factor: 1, want: 1 << 20},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			s := natstest.Start(t, withAccount(t, "max_mem: 64M, "+tt.limits), func(o *server.Options) {
+				o.JetStreamMaxStore = 8 << 30
+				o.NoAuthUser = "a"
+			})
+			nc := s.Connect()
+			js := natstest.JetStream(t, nc)
+			natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "ORDERS", MaxBytes: tt.reserved})
+			account := natstest.Must(js.AccountInfo(t.Context()))(t)
+			account.ReservedStore *= uint64(tt.factor)
+			report := natstest.Must(json.Marshal(account))(t)
+			s.RelayAPI(func(m *nats.Msg) bool {
+				return strings.HasSuffix(m.Subject, ".API.INFO") && m.Respond(report) == nil
+			})
+			b := newHandle(t, nc, func(c *kv.Config) { c.Domain = natstest.RelayDomain })
+			open(t, b)
+
+			natstest.Check(t, b.History().Ensure(t.Context(), 0))
+
+			if got := natstest.Must(b.History().Inspect(t.Context()))(t).Config.MaxBytes; got != tt.want {
 				t.Errorf("the history has %d MiB, want %d", got>>20, tt.want>>20)
 			}
 		})
