@@ -26,7 +26,7 @@ type deployment struct {
 	guest       bool
 	reservesPID bool          // its share waits for the same PID
 	units       int           // how many indices, partitions or slots must have a holder
-	lifetime    time.Duration // how long a short-lived process works
+	gap         time.Duration // between two short-lived processes; 2 s by default
 
 	// run works until ctx ends. It reports a number for each unit that it takes over, which rises
 	// if the work continues where the previous holder stopped.
@@ -35,9 +35,9 @@ type deployment struct {
 	prepare func(ctx context.Context, node *fabric.Node) error
 }
 
-// groupMemberLifetime lets a group's coordinator remove the records of earlier members. The
-// guarantee "Short-lived processes do not fill the bucket" excepts those that exit sooner.
-const groupMemberLifetime = 6 * time.Second
+// groupMemberGap spreads a group's members over several minutes, because the record of a member
+// that has left stays for one.
+const groupMemberGap = 20 * time.Second
 
 type progressReport func(unit int, progress uint64)
 
@@ -179,7 +179,7 @@ func groupDeployment(cfg balance.Config) deployment {
 	cfg.Group = "crawl"
 	cfg.Mode = cmp.Or(cfg.Mode, balance.StrictIndex) // only strict groups store values
 	units := cmp.Or(cfg.Partitions, 2*cfg.Workers)
-	return deployment{units: units, reservesPID: cfg.Rejoin > 0, lifetime: groupMemberLifetime, run: func(ctx context.Context, node *fabric.Node, report progressReport) error {
+	return deployment{units: units, reservesPID: cfg.Rejoin > 0, gap: groupMemberGap, run: func(ctx context.Context, node *fabric.Node, report progressReport) error {
 		return balance.Run(ctx, node, cfg, func(ctx context.Context, task *balance.Task) error {
 			return advanceCheckpoint(ctx, task, task.Index(), shortCheckpoint, report)
 		})
@@ -189,7 +189,7 @@ func groupDeployment(cfg balance.Config) deployment {
 func consumerDeployment(cfg consume.Config) deployment {
 	cfg.Stream = "ORDERS"
 	cfg.Group = "bills"
-	return deployment{units: 1, lifetime: groupMemberLifetime, run: func(ctx context.Context, node *fabric.Node, report progressReport) error {
+	return deployment{units: 1, gap: groupMemberGap, run: func(ctx context.Context, node *fabric.Node, report progressReport) error {
 		c, err := consume.Join(ctx, node, cfg)
 		if err != nil {
 			return err
@@ -297,9 +297,8 @@ func (f *restartedFleet) runShortLived(d deployment) {
 			pid = "a"
 		}
 		stop := f.deploy(d, link, pid)
-		time.Sleep(d.lifetime)
 		stop()
-		time.Sleep(2 * time.Second)
+		time.Sleep(cmp.Or(d.gap, 2*time.Second))
 		if round == rounds/2 {
 			halfway = len(f.permanentRecords())
 		}
