@@ -1,8 +1,10 @@
 package fabric_test
 
 import (
+	"bytes"
 	"fmt"
 	"log/slog"
+	"net"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -14,6 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/memcluster"
 )
 
 const newHistory = "fab_c_production_history"
@@ -87,6 +90,73 @@ func TestHistoryIsCreatedAfterAFault(t *testing.T) {
 				if got := warnings.Load(); got != 0 {
 					t.Errorf("%d warnings about the history, want none", got)
 				}
+			})
+		}
+	}
+}
+
+// A tappedDialer calls onWrite with what its connections are about to send.
+type tappedDialer struct {
+	link    *natstest.Link
+	onWrite func([]byte)
+}
+
+func (d tappedDialer) Dial(string, string) (net.Conn, error) {
+	c, err := d.link.InProcessConn()
+	if err != nil {
+		return nil, err
+	}
+	return tappedConn{Conn: c, onWrite: d.onWrite}, nil
+}
+
+type tappedConn struct {
+	net.Conn
+	onWrite func([]byte)
+}
+
+func (c tappedConn) Write(p []byte) (int, error) {
+	c.onWrite(p)
+	return c.Conn.Write(p)
+}
+
+// The meta leader steps down at each request of a fabric's first Join in turn: as it is sent, while
+// it is on its way, and while it is replicated. A short run tries only the history's own requests.
+func TestHistoryIsCreatedAfterAHandover(t *testing.T) {
+	natstest.Long(t)
+	request := "PUB $JS.API."
+	delays := []time.Duration{0, memcluster.DefaultDelay * 3 / 2, memcluster.DefaultDelay * 5 / 2}
+	if natstest.Quick() {
+		request = newHistory + " "
+		delays = delays[:1]
+	}
+	for _, delay := range delays {
+		for step, reached := int64(1), true; reached; step++ {
+			reached = false
+			t.Run(fmt.Sprintf("%v after request %d", delay, step), func(t *testing.T) {
+				memcluster.Bubble(t, func(t *testing.T, c *memcluster.Cluster) {
+					var requests atomic.Int64
+					dialer := tappedDialer{link: c.Link(int(step) % memcluster.Size).Link, onWrite: func(p []byte) {
+						count := int64(bytes.Count(p, []byte(request)))
+						if total := requests.Add(count); total-count < step && step <= total {
+							time.AfterFunc(delay, c.StepDownMeta)
+						}
+					}}
+					var warnings historyWarnings
+
+					node := natstest.Must(fabric.Join(within(t, time.Minute), fabric.Config{
+						Cluster: "c", PID: "a", URL: memcluster.URLs, Logger: warnings.logger(),
+						NATS: []nats.Option{nats.SetCustomDialer(dialer), nats.SkipHostLookup()},
+					}))(t)
+					defer node.Leave(t.Context())
+					time.Sleep(time.Second) // later requests are periodic ones
+					reached = requests.Load() >= step
+					time.Sleep(15 * time.Second)
+
+					checkFullHistory(t, c.Connect(0))
+					if got := warnings.Load(); got != 0 {
+						t.Errorf("%d warnings about the history, want none", got)
+					}
+				})
 			})
 		}
 	}
