@@ -30,6 +30,7 @@ func newTestPool(t *testing.T, dir string, grace process.Grace) (*pool, *atomic.
 		argv:  []string{"sh", "-c", `trap "" TERM; : >"` + dir + `/$FABRIC_WORKER_INDEX"; exec sleep 1000`},
 		env:   os.Environ(), signalCtx: t.Context(), workersCtx: t.Context(), joined: make(chan struct{}),
 		result: make(chan error, 1), trackFailures: func() *lease.FailureTracker { return new(lease.Session).TrackFailures("g") },
+		requested: 1, runCommand: process.Run,
 	}
 	p.recordHeld(t.Context(), nil)
 	p.attachGroup(func() balance.Share { return *share.Load() }, func(int) (uint64, error) { return 0, balance.ErrNotStrict })
