@@ -4,10 +4,13 @@ package main
 
 import (
 	"os"
+	"os/signal"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -63,6 +66,35 @@ func (c *contractCell) checkStopSignal(stop func(a *proc)) {
 	}
 	stop(c.startPair(workHasAWorker, flags...))
 	c.checkHandover("finished\nworker got SIGTERM\n")
+}
+
+// checkCommandSignaledFirst stops the wrapper as pm2 does, which signals every process, the
+// children first.
+func (c *contractCell) checkCommandSignaledFirst(sig syscall.Signal) {
+	if signal.Ignored(sig) {
+		c.t.Skipf("the command would inherit that %v is ignored; run the test in the foreground", sig)
+	}
+	c.writeCommand(strings.Replace(workScript, "exec ", `echo "pid $$" >>events; exec `, 1))
+	a := c.prepare("a", workIdles, c.giveUpFlags...).start()
+	c.await("started")
+	pid := natstest.Must(strconv.Atoi(c.await("pid")))(c.t)
+
+	began := time.Now()
+	natstest.Check(c.t, syscall.Kill(pid, sig))
+	time.Sleep(50 * time.Millisecond)
+	a.Process.Signal(sig)
+	if gap := time.Since(began); gap > 150*time.Millisecond {
+		c.t.Skipf("the machine was starved of CPU, so the signals were %v apart; run this test alone", gap)
+	}
+	a.code()
+
+	if !c.failsIfSignaledLast && c.exitsWithWork && a.ProcessState.Exited() {
+		c.t.Errorf("the wrapper ended with %v, want the signal %v", a.ProcessState, sig)
+	}
+	c.checkWorkIsResumed()
+	if history := c.query("history"); !c.failsIfSignaledLast && strings.Contains(history, "exit code") {
+		c.t.Errorf("the history has a failure, want none:\n%s", history)
+	}
 }
 
 func (c *contractCell) checkClosedOutput() {

@@ -29,6 +29,7 @@ type wrapper struct {
 
 	failureCode string   // the problem when its command keeps failing
 	retryFlags  []string // make it retry a command that cannot start
+	giveUpFlags []string // make it give up at the command's first failure
 
 	isService     bool // its command runs until it is stopped
 	startsAtOnce  bool // it does not wait for a turn before it starts its command
@@ -41,6 +42,10 @@ type wrapper struct {
 	sharesPID     bool // several processes may have the same FABRIC_ID
 	hasProtocol   bool // it reads the command's stdout, and asks the command to finish without a signal
 	moveWaits     bool // a move waits for the command without a limit
+
+	// failsIfSignaledLast says that the history shows a failure if a supervisor signals the command
+	// before the wrapper. The wrapper's shutdown then begins when the command's output closes.
+	failsIfSignaledLast bool
 
 	// awaitTurn runs in the command, and returns when that has the work. It is nil if every start has the work.
 	awaitTurn func(*contractWork)
@@ -69,16 +74,16 @@ var wrappers = []wrapper{
 	},
 	{
 		name: "balance", args: "balance -p work", move: "group drain work a", failureCode: "work_failing",
-		isService: true, servesHTTP: true, awaitTurn: (*contractWork).awaitFirstIndex,
+		giveUpFlags: []string{"--restart-policy", "never"}, isService: true, servesHTTP: true, awaitTurn: (*contractWork).awaitFirstIndex,
 	},
 	{
 		name: "consume", args: "consume STREAM -p work --key-token 2 --workers 1", standby: "consuming", move: "group drain GROUP a",
-		failureCode: "consumer_stuck", servesHTTP: true, moveWaits: true,
+		failureCode: "consumer_stuck", giveUpFlags: []string{"--attempts", "1"}, servesHTTP: true, moveWaits: true,
 	},
 	{
 		name: "pipe", args: "pipe", standby: "campaigning", move: "election transfer work b", failureCode: "leader_failing",
 		isService: true, startsAtOnce: true, exitsWithWork: true, servesHTTP: true, moveWaits: true, hasProtocol: true,
-		awaitTurn: (*contractWork).campaignOverPipe,
+		failsIfSignaledLast: true, awaitTurn: (*contractWork).campaignOverPipe,
 	},
 }
 
@@ -118,6 +123,8 @@ var situations = []situation{
 		c.startPair(workIsSlow).Process.Signal(syscall.SIGTERM)
 		c.checkHandover("finished")
 	}},
+	{"SIGTERM reaches the command first", nil, func(c *contractCell) { c.checkCommandSignaledFirst(syscall.SIGTERM) }},
+	{"SIGINT reaches the command first", nil, func(c *contractCell) { c.checkCommandSignaledFirst(syscall.SIGINT) }},
 	{"planned move", canMove, func(c *contractCell) {
 		c.startPair(workIsSlow)
 		request := c.requestMove()
