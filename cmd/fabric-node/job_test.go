@@ -6,6 +6,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -174,4 +176,47 @@ func TestJobRunResolvesRelativePaths(t *testing.T) {
 	startIn(operatorDir, runNow).exits(exit.NoCommand)
 	natstest.Check(t, os.Remove(crontabDir))
 	startIn(operatorDir, runNow).exits(exit.Failed)
+}
+
+// A program such as make trusts PWD. The command is no shell, which would correct that variable.
+func TestJobRunSetsPWDAndMentionsVariables(t *testing.T) {
+	natstest.Medium(t)
+	t.Parallel()
+	url, cache := natstest.Start(t).URL(), t.TempDir()
+	runIn := func(dir, line string) string {
+		p := command(t, strings.Fields(line)...)
+		p.Dir = dir
+		p.Env = append(p.Env, "XDG_CACHE_HOME="+cache, "FABRIC_SERVER="+url, "PWD="+dir)
+		p.start().exits(exit.OK)
+		return p.log.String()
+	}
+	crontabDir := t.TempDir()
+	runIn(crontabDir, "lead backup --once 1h -- printenv PWD")
+
+	contains(t, "the output of job run", runIn(t.TempDir(), "job run backup"), crontabDir+"\n", "not those of the crontab")
+}
+
+func TestCronSaysThatItIgnoresAZone(t *testing.T) {
+	natstest.Medium(t)
+	t.Parallel()
+	url := natstest.Start(t).URL()
+	for i, tt := range []struct {
+		env  map[string]string // the job's environment file
+		want string            // the variable that the note names
+	}{
+		{env: map[string]string{"TZ": "Europe/Berlin"}, want: "TZ"},
+		{env: map[string]string{"CRON_TZ": "Europe/Berlin", "TZ": "UTC"}, want: "CRON_TZ"},
+		{env: map[string]string{"CRON_TZ": "UTC", "TZ": "Europe/Berlin"}},
+		{env: map[string]string{"TZ": "Europe/Berlin", "TIMEZONE": "UTC"}},
+		{env: map[string]string{"TZ": "Europe/Berlin", "OPTIONS": "--timezone UTC"}},
+		{env: map[string]string{"TZ": "UTC"}},
+	} {
+		env := map[string]string{"FABRIC_SERVER": url, "SCHEDULE": "@yearly", "CRON_TZ": ""}
+		maps.Copy(env, tt.env)
+		p := deployment{instance: fmt.Sprint("job", i), program: []string{"true"}, env: env}.command(t, cronUnit).start()
+		if got := p.prints(`(?s)^(?:.*because (\w+) is ignored)?.*next run of \S+ \S+T00:00:00Z`)[1]; got != tt.want {
+			t.Errorf("with %v, the note names %q, want %q", tt.env, got, tt.want)
+		}
+		p.stop()
+	}
 }
