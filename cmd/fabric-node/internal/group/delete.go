@@ -12,7 +12,6 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/inside"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -64,7 +63,7 @@ func checkGroupDeletable(ctx context.Context, a *cli.App, name string) error {
 func deleteGroup(ctx context.Context, a *cli.App, name string) error {
 	return a.AsGuest(ctx, func(node *fabric.Node) error {
 		defer a.IfSlow("making sure that the last members of %s have stopped, which takes their lease", name)()
-		limited, cancel := context.WithTimeout(ctx, a.Opts.Timeout+2*inside.Host(node).Session.Bucket().MaxLease())
+		limited, cancel := context.WithTimeout(ctx, a.Opts.LeaseWaitTimeout(2, cli.MemberLease(node)))
 		defer cancel()
 		return groupDeleteError(a, name, balance.Delete(limited, node, name))
 	})
