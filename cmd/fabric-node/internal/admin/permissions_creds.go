@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"bytes"
 	"fmt"
 
 	"github.com/nats-io/jwt/v2"
@@ -33,7 +34,9 @@ func credentialsFor(cfg fabric.Config, s fabric.Scope, by signingFlags) (string,
 		return "", fmt.Errorf("signing key: %w", err)
 	}
 	defer clear(text)
-	signer, err := nkeys.ParseDecoratedNKey(text)
+	trimmed := trimLines(text)
+	defer clear(trimmed)
+	signer, err := nkeys.ParseDecoratedNKey(trimmed)
 	if err != nil { // the error of nkeys does not quote the seed; to be safe, name only the file
 		return "", fmt.Errorf("signing key %s: the file holds no seed", by.seedFile)
 	}
@@ -65,4 +68,15 @@ func credentialsFor(cfg fabric.Config, s fabric.Scope, by signingFlags) (string,
 	}
 	creds, err := jwt.FormatUserConfig(token, seed)
 	return string(creds), err
+}
+
+// trimLines returns a copy of text without spaces around its lines. They end up there when a key is
+// copied from a terminal or a web page, and package nkeys does not accept them.
+func trimLines(text []byte) []byte {
+	trimmed := make([]byte, 0, len(text)+1) // it never grows, so the caller can clear the only copy
+	for line := range bytes.Lines(text) {
+		trimmed = append(trimmed, bytes.TrimSpace(line)...)
+		trimmed = append(trimmed, '\n')
+	}
+	return trimmed
 }
