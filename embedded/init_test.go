@@ -2,11 +2,14 @@ package embedded_test
 
 import (
 	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"io/fs"
+	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -143,5 +146,28 @@ func TestInitWithBadAddresses(t *testing.T) {
 		if !errors.Is(err, embedded.ErrConfig) || strings.Contains(err.Error(), "canary") {
 			t.Errorf("Init(%q) = %v, want ErrConfig without a password", addrs, err)
 		}
+	}
+}
+
+func TestWarnsOfAHostWithoutAPort(t *testing.T) {
+	natstest.Medium(t)
+	addr := freeAddrs(t, 1)[0]
+	files := initFiles(t, addr)
+	var content map[string]any
+	natstest.Check(t, json.Unmarshal(natstest.Must(os.ReadFile(files.Server))(t), &content))
+	content["hosts"] = []string{addr, "nats.example.com", "other.example.com:4222", "nats://url.example.com:4222"}
+	natstest.Check(t, os.WriteFile(files.Server, natstest.Must(json.Marshal(content))(t), 0o600))
+
+	var got []string
+	logger := natstest.OnLog(func(r slog.Record) {
+		for attr := range r.Attrs {
+			if attr.Key == "entry" {
+				got = append(got, attr.Value.String())
+			}
+		}
+	})
+	start(t, embedded.Config{Credentials: files.Server, Addr: addr, Logger: logger})
+	if want := []string{"nats.example.com", "nats://url.example.com:4222"}; !slices.Equal(got, want) {
+		t.Errorf("the server warns of %q, want %q", got, want)
 	}
 }
