@@ -180,7 +180,7 @@ func (h *History) joinPages(ctx context.Context, all []Past) error {
 }
 
 // read sends the direct get req to the history, which replies with one message for each record and
-// a final status message. It retries as [WithReadTimeout] says.
+// a final status message. It retries only if [WithReadTimeout] has set a timeout.
 func (h *History) read(ctx context.Context, req any) (all []Past, err error) {
 	deadline := time.Now().Add(readTimeoutOf(ctx))
 	for limit := 2 * minRequestTimeout; ; limit = min(2*limit, maxRequestTimeout, time.Until(deadline)) {
