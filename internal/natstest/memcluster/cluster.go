@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -41,6 +42,7 @@ var startOfTime = time.Date(2100, time.January, 1, 0, 0, 0, 0, time.UTC)
 type Cluster struct {
 	t    testing.TB
 	dir  string
+	tune []func(*server.Options)
 	logs [Size]serverLog
 
 	mu    sync.Mutex // guards the fields below; never held while blocking
@@ -55,12 +57,13 @@ func Bubble(t *testing.T, f func(t *testing.T, c *Cluster)) {
 }
 
 // Start starts a cluster in the bubble of [natstest.FakeTime]. Call it before anything else there,
-// because it moves the clock a century ahead.
-func Start(t testing.TB) *Cluster {
+// because it moves the clock a century ahead. Each function in tune may change a server's options
+// before each of its starts.
+func Start(t testing.TB, tune ...func(*server.Options)) *Cluster {
 	t.Helper()
 	time.Sleep(time.Until(startOfTime))
 
-	c := &Cluster{t: t, dir: t.TempDir(), delay: DefaultDelay}
+	c := &Cluster{t: t, dir: t.TempDir(), tune: tune, delay: DefaultDelay}
 	t.Cleanup(c.close)
 	for i := range Size {
 		c.Start(i)
@@ -94,7 +97,11 @@ func (c *Cluster) Start(i int) {
 		c.release(old)
 	}
 
-	h, err := startHost(i, filepath.Join(c.dir, fmt.Sprint(i)), &c.logs[i])
+	opts := serverOptions(i, filepath.Join(c.dir, fmt.Sprint(i)))
+	for _, tune := range c.tune {
+		tune(opts)
+	}
+	h, err := startHost(i, opts, &c.logs[i])
 	if err != nil {
 		c.t.Fatalf("memcluster: start server %d: %v", i, err)
 	}

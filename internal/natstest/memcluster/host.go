@@ -63,8 +63,8 @@ func serverOptions(i int, storeDir string) *server.Options {
 }
 
 // startHost starts server i, without any route.
-func startHost(i int, storeDir string, log *serverLog) (*host, error) {
-	srv, err := server.NewServer(serverOptions(i, storeDir))
+func startHost(i int, opts *server.Options, log *serverLog) (*host, error) {
+	srv, err := server.NewServer(opts)
 	if err != nil {
 		return nil, err
 	}
