@@ -7,17 +7,12 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/nats-io/nats-server/v2/server"
-
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// maxPayload is low, so that a message that is sent in parts takes little processor time.
+// maxPayload is the servers' limit in a plan with messaging. It is low, so that a message that is
+// sent in parts takes little processor time.
 const maxPayload = 16 << 10
-
-func lowerMaxPayload(r *run) {
-	r.server.Reload(func(o *server.Options) { o.MaxPayload = maxPayload })
-}
 
 // newLargeData returns the data of a message that is sent in parts.
 func (a *actor) newLargeData() []byte {

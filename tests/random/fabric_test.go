@@ -30,7 +30,6 @@ func messaging() *feature {
 			{name: "accept stream", do: acceptStream},
 			{name: "members", do: watchMembers},
 		},
-		setUp: lowerMaxPayload,
 		serve: func(a *actor) {
 			a.concurrently(handleInbox, handleService, readStreams, greetNewMembers, sendTraffic, sendMailBursts)
 		},

@@ -7,8 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
@@ -131,7 +129,7 @@ func (a *actor) joinClient(cfg fabric.Config) (*actor, error) {
 	p := &process{name: fmt.Sprint("client", r.clients.Add(1)), pid: cfg.PID, passive: cfg.Passive}
 	cfg.Cluster = clusterName
 	cfg.Lease = r.lease
-	cfg.NATS = []nats.Option{nats.InProcessServer(r.server.Provider())}
+	r.servers.configure(&cfg, r.servers.newLink(a.dice))
 	r.messages.collectReports(p, &cfg)
 
 	ctx, cancel := context.WithTimeout(a.ctx, patientTimeout)

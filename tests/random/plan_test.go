@@ -73,6 +73,8 @@ type plan struct {
 	episodes int
 	stoppage bool // the episodes are followed by a stoppage
 
+	cluster *clusterPlan // nil if the plan has one server
+
 	lease       time.Duration
 	tempo       time.Duration // the longest pause of a worker or a callback
 	latency     time.Duration // of each round trip
@@ -109,6 +111,9 @@ func newPlan(seed uint64) plan {
 		p.addWorkers(d, turn)
 	} else {
 		p.addEpisodes(d, turn-int(turns))
+	}
+	if runsOnCluster(seed) {
+		p.addCluster(d)
 	}
 	return p
 }
@@ -235,8 +240,8 @@ func (p plan) String() string {
 	}
 	return fmt.Sprintf("features %q, operations %q, faults %q, %d episodes, stoppage %t, lease %v, tempo %v, latency %v, "+
 		"%d%% slow points, %d services, %d names, roles %t, election service %t, group mode %d, layout %d, %d partitions, "+
-		"move budget %d, rejoin %v, consumer output %t, partitioned stream %t",
+		"move budget %d, rejoin %v, consumer output %t, partitioned stream %t, %v",
 		features, slices.Compact(operations), faults, p.episodes, p.stoppage, p.lease, p.tempo, p.latency,
 		p.slowPercent, p.services, p.names, p.roles, p.electionService, p.groupMode, p.groupLayout, p.groupPartitions,
-		p.groupMoveBudget, p.groupRejoin, p.consumerOutput, p.consumerPartitioned)
+		p.groupMoveBudget, p.groupRejoin, p.consumerOutput, p.consumerPartitioned, p.cluster)
 }

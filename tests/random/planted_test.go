@@ -106,15 +106,19 @@ type plantedFault struct {
 	falsifyStatus func(*status.Fabric)
 	send          sendFunc
 	want          string
+
+	needsSingleServer bool
 }
 
 func plantedFaults() map[string]plantedFault {
 	return map[string]plantedFault{
 		"partition that stores nothing": {
 			feature: groups(), inject: dropWrites("d.group.checkpoint0"), want: "no progress of groups: index 0",
+			needsSingleServer: true,
 		},
 		"leader that stores nothing": {
 			feature: elections(), inject: dropWrites("e.election0.checkpoint"), want: "no progress of elections",
+			needsSingleServer: true,
 		},
 		"job that stays paused": {
 			feature: jobs(), want: "no progress of jobs",
@@ -130,6 +134,7 @@ func plantedFaults() map[string]plantedFault {
 		},
 		"second holder in a bucket that a member has recreated": {
 			feature: locks(), inject: holdAcrossStoreLoss, want: "two holders of planted",
+			needsSingleServer: true,
 		},
 		"lost Reliable message": {
 			feature: messaging(), want: "no progress of messaging: the reliable message planted",
@@ -271,7 +276,7 @@ func plantedFaults() map[string]plantedFault {
 // dropWrites returns a fault after which the writes of a key get no reply.
 func dropWrites(key string) func(*host, *actor) {
 	return func(_ *host, a *actor) {
-		a.run.server.Intercept(bucketSubject+key, func([]byte) []byte { return nil })
+		a.run.singleServer().Intercept(bucketSubject+key, func([]byte) []byte { return nil })
 	}
 }
 
@@ -341,11 +346,16 @@ func holdAcrossStoreLoss(_ *host, a *actor) {
 }
 
 // plantedPlan returns the plan for a planted bug or a planted fault.
-func plantedPlan(name string) plan {
+// The seed chooses only its servers.
+func plantedPlan(name string, seed uint64) plan {
+	p := planWithBug(name)
 	if planted, ok := plantedFaults()[name]; ok {
-		return planWithFault(name, planted)
+		p = planWithFault(name, planted)
 	}
-	return planWithBug(name)
+	if runsOnCluster(seed) {
+		p.cluster = newClusterPlan(newDice(seed))
+	}
+	return p
 }
 
 // planWithFault returns a plan in which the fault strikes once, when the services are running.
@@ -382,7 +392,7 @@ func planWithBug(name string) plan {
 
 func TestChecksFindPlantedBugs(t *testing.T) {
 	natstest.Slow(t)
-	const seed = 7
+	const seed, clusterSeed = 7, 2 * clusterSeedInterval
 	program := childProgram(t)
 
 	wants := map[string]string{}
@@ -394,15 +404,12 @@ func TestChecksFindPlantedBugs(t *testing.T) {
 	}
 
 	for name, want := range wants {
-		t.Run(name, func(t *testing.T) {
-			result := runChild(t, program, seed, name)
-			if result.err == nil {
-				t.Fatalf("the seed passes, want %q", want)
-			}
-			if got, _ := result.reason(); !strings.HasPrefix(strings.TrimPrefix(got, failurePrefix), want) {
-				t.Errorf("the seed fails with %q, want %q", got, want)
-			}
-		})
+		t.Run(name, func(t *testing.T) { checkFailure(t, runChild(t, program, seed, name), want) })
+		if !plantedFaults()[name].needsSingleServer {
+			t.Run(name+" on three servers", func(t *testing.T) {
+				checkFailure(t, runChild(t, program, clusterSeed, name), want)
+			})
+		}
 	}
 
 	t.Run("report", func(t *testing.T) {
@@ -414,4 +421,15 @@ func TestChecksFindPlantedBugs(t *testing.T) {
 			}
 		}
 	})
+}
+
+// checkFailure checks that a seed has failed for a reason that begins with want.
+func checkFailure(t *testing.T, result childResult, want string) {
+	t.Helper()
+	if result.err == nil {
+		t.Fatalf("the seed passes, want %q", want)
+	}
+	if got, _ := result.reason(); !strings.HasPrefix(strings.TrimPrefix(got, failurePrefix), want) {
+		t.Errorf("the seed fails with %q, want %q", got, want)
+	}
 }

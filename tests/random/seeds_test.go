@@ -1,9 +1,11 @@
 package random
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -13,7 +15,20 @@ import (
 	"github.com/natsfabric/natsfabric/tests/random/delay"
 )
 
-var seedRange = flag.String("seeds", "1-24", "the seeds of TestRandom: one, or a range such as 1-3000")
+var (
+	seedRange    = flag.String("seeds", "", "the seeds of TestRandom: one, or a range such as 1-3000")
+	onlyClusters = flag.Bool("only-clusters", false, "skip the seeds that run on one server")
+)
+
+// Without -seeds, the gate runs every kind of plan on one server, and ten seeds on three. The slow
+// tests run every kind on three servers too.
+const (
+	gateSeeds = "1-50"
+	slowSeeds = "1-160"
+)
+
+// injectedFault matches the line that host.inject logs.
+var injectedFault = regexp.MustCompile(`(?m)/operator fault: (.*)$`)
 
 func TestRandom(t *testing.T) {
 	natstest.Gate(t)
@@ -22,26 +37,50 @@ func TestRandom(t *testing.T) {
 		return
 	}
 
-	first, last, err := parseSeeds(*seedRange)
-	if err != nil {
-		t.Fatalf("-seeds %s: want a number, or a range such as 1-3000: %v", *seedRange, err)
-	}
-
+	seeds := selectSeeds(t)
 	program := childProgram(t)
 	var processorTime time.Duration
 	var failed []uint64
-	for seed := first; seed <= last; seed++ {
+	faults := map[string]int{}
+	for _, seed := range seeds {
 		result := runChild(t, program, seed, "")
 		processorTime += result.processorTime
+		for _, match := range injectedFault.FindAllSubmatch(result.log, -1) {
+			faults[string(match[1])]++
+		}
 		if result.err != nil {
 			failed = append(failed, seed)
 			t.Error(result.report(t))
 		}
 	}
 
-	count := last - first + 1
+	count := len(seeds)
 	t.Logf("%d seeds (delays: %t, race detector: %t), %v of processor time each; failed: %v",
 		count, delay.Injected, natstest.Race, (processorTime / time.Duration(count)).Round(time.Millisecond), failed)
+	t.Logf("faults: %v", faults)
+}
+
+// selectSeeds returns the seeds that the flags ask for.
+func selectSeeds(t *testing.T) (seeds []uint64) {
+	defaultSeeds := slowSeeds
+	if natstest.Quick() {
+		defaultSeeds = gateSeeds
+	}
+	text := cmp.Or(*seedRange, defaultSeeds)
+	first, last, err := parseSeeds(text)
+	if err != nil {
+		t.Fatalf("-seeds %s: want a number, or a range such as 1-3000: %v", text, err)
+	}
+
+	for seed := first; seed <= last; seed++ {
+		if !*onlyClusters || runsOnCluster(seed) {
+			seeds = append(seeds, seed)
+		}
+	}
+	if len(seeds) == 0 {
+		t.Fatalf("-seeds %s has no seed on three servers: those are the multiples of %d", text, clusterSeedInterval)
+	}
+	return seeds
 }
 
 func parseSeeds(text string) (first, last uint64, err error) {

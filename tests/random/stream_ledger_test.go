@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/consume"
@@ -38,12 +37,13 @@ func (l *streamLedger) create(r *run) {
 	l.keys = map[uint64]string{}
 	l.handled = map[uint64]bool{}
 	l.skipped = map[uint64]bool{}
-	l.js = natstest.JetStream(r.t, r.server.Connect(nats.ReconnectWait(100*time.Millisecond), nats.MaxReconnects(-1)))
+	l.js = natstest.JetStream(r.t, r.servers.connect())
 
-	natstest.CreateStream(r.t, l.js, jetstream.StreamConfig{Name: inputStream, Subjects: []string{"in.>"}})
+	natstest.CreateStream(r.t, l.js, jetstream.StreamConfig{Name: inputStream, Subjects: []string{"in.>"}, Replicas: r.servers.replicas()})
 	if r.consumerOutput {
 		natstest.CreateStream(r.t, l.js, jetstream.StreamConfig{
 			Name: outputStream, Subjects: []string{"out.>", "progress.>"}, AllowAtomicPublish: true, AllowRollup: true,
+			Replicas: r.servers.replicas(),
 		})
 	}
 }

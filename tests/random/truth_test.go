@@ -27,7 +27,7 @@ func (r *run) mayOutlastItsCause(code status.Code) bool {
 
 // readStatus reads as an operator does, over a new connection.
 func (r *run) readStatus() (*status.Fabric, error) {
-	nc := r.server.Connect()
+	nc := r.servers.connect()
 	defer nc.Close()
 	ctx, cancel := context.WithTimeout(r.t.Context(), r.lease)
 	defer cancel()
