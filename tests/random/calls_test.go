@@ -38,6 +38,8 @@ func (r *run) overrun(what string) time.Duration {
 		return 0 // the other calls take longer only while they wait for NATS
 	}
 	switch function {
+	case "Node.Handle", "Node.HandleByKey":
+		return time.Second // "A short outage changes nothing": replies wait for that long
 	case "Node.Serve", "Node.HandleTopic":
 		return 2 * time.Second
 	case "Consumer.Handle", "Consumer.Leave":
