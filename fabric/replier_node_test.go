@@ -79,3 +79,18 @@ func TestRepliesShareTheFirstSecondOfAnOutage(t *testing.T) {
 		}
 	})
 }
+
+// An errgroup cancels its context with the error of another call, which an outage may have caused.
+func TestReplyReturnsIfItsContextEndedWithErrDisconnected(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, _, b := joinTwo(t, s)
+		go b.Request(t.Context(), "a", nil)
+		m := natstest.Must(a.Receive(t.Context()))(t)
+
+		ctx, cancel := context.WithCancelCause(t.Context())
+		cancel(fabric.ErrDisconnected)
+		if err := m.Reply(ctx, nil); !errors.Is(err, fabric.ErrDisconnected) {
+			t.Errorf("Reply = %v, want the context's cause, ErrDisconnected", err)
+		}
+	})
+}
