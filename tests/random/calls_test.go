@@ -5,6 +5,7 @@ import (
 	"errors"
 	"iter"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -142,6 +143,13 @@ func (a *actor) awaitReturn(what string, cb *callbacks, returned <-chan struct{}
 		}
 	}
 
+	if mayAwaitHistory(what) {
+		select {
+		case <-returned:
+			return
+		case <-time.After(historyTimeout):
+		}
+	}
 	if a.mayKeepReplies(what) {
 		<-a.node.Context().Done() // the call of Drain has its own limit
 		select {
@@ -151,6 +159,20 @@ func (a *actor) awaitReturn(what string, cb *callbacks, returned <-chan struct{}
 		}
 	}
 	failf("late return: %s of %s has outlasted its context by %v", what, a.label, limit)
+}
+
+// historyTimeout is how long a node that has created the bucket and then ends may take to finish
+// its attempt to create the history: see Node.Leave.
+const historyTimeout = 3 * time.Second
+
+// historyGoroutine matches the goroutine of that attempt. An excuse for every node that has created
+// the bucket would cover most calls of Leave.
+var historyGoroutine = regexp.MustCompile(`natsfabric/fabric\.\(\*Node\)\.createRecorder`)
+
+// mayAwaitHistory reports whether a call closes a node while such an attempt is in progress.
+func mayAwaitHistory(what string) bool {
+	closesNode := slices.Contains([]string{"Node.Leave", "Node.Drain", leaveInDrain, "fabric.Join"}, what)
+	return closesNode && findGoroutine(historyGoroutine) != ""
 }
 
 // mayKeepReplies reports whether a call may wait until the end of a drain to send its replies.
