@@ -61,6 +61,7 @@ func Bubble(t *testing.T, f func(t *testing.T, c *Cluster)) {
 // before each of its starts.
 func Start(t testing.TB, tune ...func(*server.Options)) *Cluster {
 	t.Helper()
+	natstest.NeedsCluster(t)
 	time.Sleep(time.Until(startOfTime))
 
 	c := &Cluster{t: t, dir: t.TempDir(), tune: tune, delay: DefaultDelay}
