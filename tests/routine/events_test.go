@@ -45,15 +45,25 @@ func timeStep(step func()) period {
 // pauseAbout sleeps for d and a little more, so that steps meet renewals and calls at any point.
 func pauseAbout(d time.Duration) { time.Sleep(d + rand.N(d/4)) }
 
-// deploy replaces each replica in turn, under the same PID.
+// deploy replaces each replica in turn, under the same PID. The first has a backlog to finish.
 func (s *system) deploy() {
-	for i := range replicaCount {
-		s.timeline.replicaDown[i] = timeStep(func() {
-			s.stopReplica(i)
-			s.startReplica(i)
-		})
-		pauseAbout(time.Second)
+	s.slowdown.Store(4)
+	awaitReplies := s.probeWithBacklog(0)
+	s.replaceReplica(0)
+	awaitReplies()
+
+	s.slowdown.Store(1)
+	for i := 1; i < replicaCount; i++ {
+		s.replaceReplica(i)
 	}
+}
+
+func (s *system) replaceReplica(i int) {
+	s.timeline.replicaDown[i] = timeStep(func() {
+		s.stopReplica(i)
+		s.startReplica(i)
+	})
+	pauseAbout(time.Second)
 }
 
 // handOver moves the leaders of all streams three times, and that of the metadata once.
@@ -69,6 +79,10 @@ func (s *system) handOver() {
 // restartServers returns an event that restarts each server in turn, when the last has caught up.
 func restartServers(stop func(*memcluster.Cluster, int)) func(*system) {
 	return func(s *system) {
+		// Replica 1 is on host 1, where a reconnect takes a moment: see startProcess.
+		awaitReply := s.probeReconnect(1)
+		defer awaitReply()
+
 		for i := range memcluster.Size {
 			s.timeline.serverEnds = append(s.timeline.serverEnds, timeStep(func() { stop(s.servers, i) }))
 			pauseAbout(time.Second)
