@@ -1,6 +1,7 @@
 package routine
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/fabric/middleware"
+	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/lock"
 )
 
@@ -161,12 +163,29 @@ var getValue = storeCall(noMessage, func(ctx context.Context, s *system, r *reco
 // putValue uses a key of its own, because a Put is not retried once a later one for its key has begun.
 var putValue = storeCall(noMessage, func(ctx context.Context, s *system, r *record) error {
 	owner, partition := s.pickOwner(r)
-	err := owner.keys.Put(ctx, partition, fmt.Sprint("value-", r.id), r.data())
+	key := fmt.Sprint("value-", r.id)
+	err := owner.keys.Put(ctx, partition, key, r.data())
+	if err == nil {
+		r.storedKey = key
+	}
 	if _, notHeld := owner.keys.Token(partition); errors.Is(err, balance.ErrNotHeld) && notHeld != nil {
 		return nil // a deploy has moved the partition meanwhile
 	}
 	return err
 })
+
+// checkStoredValues reads back the value of each Put that has returned nil.
+func (s *system) checkStoredValues() {
+	reader := s.replica(replicaCount - 2) // it is not on lostHost
+	for _, r := range s.ledger.records {
+		if r.storedKey == "" {
+			continue
+		}
+		if got := natstest.Must(reader.keys.Get(s.t.Context(), r.storedKey))(s.t); !bytes.Equal(got, r.data()) {
+			s.t.Errorf("Group.Put returned nil, but %s is %q, want %q", r.storedKey, got, r.data())
+		}
+	}
+}
 
 // pickOwner chooses a replica to make the call r, and a partition that it holds.
 func (s *system) pickOwner(r *record) (owner *replica, partition int) {

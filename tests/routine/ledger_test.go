@@ -32,6 +32,7 @@ type record struct {
 	to           int      // the replica to which the call is addressed, or -1
 	began, ended time.Time
 	err          error
+	storedKey    string // under which the call has stored its data, if it has
 
 	// ledger.mu guards these.
 	handled       int
