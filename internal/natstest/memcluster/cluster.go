@@ -33,7 +33,8 @@ const (
 )
 
 // startOfTime is the fake time at which a cluster starts. The servers compare a stream's MaxAge
-// with a clock that runs outside the bubble. If that were ahead, a new leader would expire all mail.
+// with a clock that runs outside the bubble. If that were ahead, a new leader would expire all
+// mail.
 var startOfTime = time.Date(2100, time.January, 1, 0, 0, 0, 0, time.UTC)
 
 // A Cluster is three servers for one test. It is stopped at the end of the test, after the test's
