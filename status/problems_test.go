@@ -45,6 +45,22 @@ func TestProblemsOfFailedMembers(t *testing.T) {
 	}
 }
 
+func TestProblemOfALateLeaseNamesAFullLink(t *testing.T) {
+	late := Member{Vitals: &Vitals{}}
+	late.Vitals.Lease = 5000
+	late.Vitals.Left = 1000
+	f := &Fabric{Cluster: "c", Env: fabric.DefaultEnv}
+
+	f.checkMember(&late)
+
+	if len(f.Problems) != 1 {
+		t.Fatalf("got the problems %v, want one", f.Problems)
+	}
+	if got, want := f.Problems[0].Fix, "link is full"; !strings.Contains(got, want) {
+		t.Errorf("got the advice %q, want it to contain %q", got, want)
+	}
+}
+
 // TestProblemOfFullDeadLetters: when the room for dead letters is nearly full, a person must look.
 func TestProblemOfFullDeadLetters(t *testing.T) {
 	for _, full := range []float64{0, 0.89, 0.91, 1} {

@@ -131,23 +131,49 @@ func TestLapseNamesTheElection(t *testing.T) {
 		{"one server", 1, 5 * time.Second, (*simServer).rejectRequests, ""},
 	} {
 		scriptedReplicas(t, c.replicas, func(t *testing.T, w *simWorld) {
-			causes := make(chan string, 1) // one lapse is logged
-			log := natstest.OnLog(func(r slog.Record) {
-				for attr := range r.Attrs {
-					if r.Level == slog.LevelWarn && attr.Key == "err" {
-						causes <- attr.Value.String()
-					}
-				}
-			})
-			crashAtEnd(t, startIn(t, w.open(t, "a", c.lease), lease.Config{PID: "a", Lease: c.lease, Logger: log}))
-			c.outage(w.s, c.lease)
-
-			got := natstest.Await(t, "the warning", causes)
+			got := warningOfLapse(t, w, c.lease, c.outage)
 			if strings.Contains(got, "electing") != (c.remedy != "") || !strings.Contains(got, c.remedy) {
 				t.Errorf("%s: logged %q, want the remedy %q", c.name, got, c.remedy)
 			}
 		})
 	}
+}
+
+// A renewal that waits behind bulk data gets no reply, whereas a refusal has crossed the link.
+func TestLapseNamesAFullLink(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		replicas int
+		outage   func(*simServer, time.Duration)
+		want     bool
+	}{
+		{"no reply from one server", 1, (*simServer).dropRequests, true},
+		{"no reply from a cluster", 3, (*simServer).dropRequests, true},
+		{"a refusal", 3, (*simServer).rejectRequests, false},
+	} {
+		scriptedReplicas(t, c.replicas, func(t *testing.T, w *simWorld) {
+			warning := warningOfLapse(t, w, 5*time.Second, c.outage)
+			if got := strings.Contains(warning, "link is full"); got != c.want {
+				t.Errorf("%s: %q names a full link: %v, want %v", c.name, warning, got, c.want)
+			}
+		})
+	}
+}
+
+// warningOfLapse returns the cause that a session logs when an outage lasts for its whole lease.
+func warningOfLapse(t *testing.T, w *simWorld, ttl time.Duration, outage func(*simServer, time.Duration)) string {
+	causes := make(chan string, 1) // one lapse is logged
+	log := natstest.OnLog(func(r slog.Record) {
+		for attr := range r.Attrs {
+			if r.Level == slog.LevelWarn && attr.Key == "err" {
+				causes <- attr.Value.String()
+			}
+		}
+	})
+	crashAtEnd(t, startIn(t, w.open(t, "a", ttl), lease.Config{PID: "a", Lease: ttl, Logger: log}))
+
+	outage(w.s, ttl)
+	return natstest.Await(t, "the warning", causes)
 }
 
 func TestReconnectEndsTheBackoff(t *testing.T) {
