@@ -16,11 +16,12 @@ import (
 )
 
 // parentScript is a parent with one worker, and both print their signals. Only the parent exits
-// by itself, after SIGUSR2. The first line has both PIDs.
+// by itself, after SIGUSR2. The first line has both PIDs. The tests avoid SIGHUP, because a shell
+// cannot trap it under nohup.
 const parentScript = `
-for s in HUP TERM USR1; do trap "echo parent $s" $s; done
+for s in ALRM TERM USR1; do trap "echo parent $s" $s; done
 trap 'echo parent exits; exit 0' USR2
-sh -c 'for s in HUP TERM USR1; do trap "echo worker $s" $s; done
+sh -c 'for s in ALRM TERM USR1; do trap "echo worker $s" $s; done
 	echo $PPID $$
 	while :; do sleep 0.05; done' &
 while :; do wait; done`
@@ -50,8 +51,8 @@ func TestStopSignalSparesWorkersUntilTheExit(t *testing.T) {
 			notify := make(chan syscall.Signal, 1)
 			r := start(t, Spec{Grace: Grace{Finish: long, StopSignal: syscall.SIGUSR1}, Notify: notify}, parentScript)
 			r.line()
-			notify <- syscall.SIGHUP
-			r.expect("parent HUP")
+			notify <- syscall.SIGALRM
+			r.expect("parent ALRM")
 			request(r)
 			r.expect("parent USR1")
 
@@ -68,7 +69,7 @@ func TestStopSignalSparesWorkersUntilTheExit(t *testing.T) {
 
 func TestLossReachesAllDespiteStopSignal(t *testing.T) {
 	natstest.Medium(t)
-	for name, onLoss := range map[string]LossAction{"TERM": {}, "HUP": {kind: lossSignal, sig: syscall.SIGHUP}} {
+	for name, onLoss := range map[string]LossAction{"TERM": {}, "ALRM": {kind: lossSignal, sig: syscall.SIGALRM}} {
 		for _, finishing := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, ", finishing ", finishing), func(t *testing.T) {
 				t.Parallel()
