@@ -1,6 +1,7 @@
 package embedded
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -89,4 +90,23 @@ func StopAtOnce(s *Server) { s.current().srv.Shutdown() }
 func CountLoadedStreams(s *Server) int {
 	info, _ := s.current().srv.Jsz(nil)
 	return info.Streams
+}
+
+// AccountOf returns the account of the client or leaf node that has this name, or "" if s has none.
+func AccountOf(s *Server, name string) string {
+	srv := s.current().srv
+	clients, _ := srv.Connz(&server.ConnzOptions{Username: true})
+	for _, c := range clients.Conns {
+		if c.Name == name {
+			return cmp.Or(c.Account, server.DEFAULT_GLOBAL_ACCOUNT) // Connz omits that one
+		}
+	}
+
+	leafs, _ := srv.Leafz(nil)
+	for _, l := range leafs.Leafs {
+		if l.Name == name {
+			return l.Account
+		}
+	}
+	return ""
 }

@@ -295,6 +295,9 @@ func (l *logRecorder) containing(text string) []string {
 func TestSaysOnceThatEarlyElectionsAreOff(t *testing.T) {
 	natstest.Gate(t)
 	ownUsers := func(o *server.Options) { o.Users = []*server.User{{Username: "u", Password: "p"}} }
+	files := newCertificateFiles(t)
+	files.issue(t, "server")()
+	withCertificates := func(c *embedded.Config) { requireCertificates(t, c, files) }
 	for _, tt := range []struct {
 		name   string
 		change func(*embedded.Config)
@@ -303,6 +306,9 @@ func TestSaysOnceThatEarlyElectionsAreOff(t *testing.T) {
 		{"default", func(*embedded.Config) {}, ""},
 		{"own users", func(c *embedded.Config) { c.Options = ownUsers }, "its own accounts"},
 		{"insecure", func(c *embedded.Config) { c.Insecure, c.Credentials = true, "" }, "insecure"},
+		{"client certificates", withCertificates, ""},
+		{"client certificates without the file", func(c *embedded.Config) { withCertificates(c); os.Remove(c.Credentials) }, "client certificates"},
+		{"client certificates and Options", func(c *embedded.Config) { withCertificates(c); c.Options = limitStorage }, "client certificates"},
 		{"turned off", func(c *embedded.Config) { c.Options, c.NoEarlyElections = ownUsers, true }, ""},
 		{"standalone", func(c *embedded.Config) { c.Options, c.Routes, c.Listen = ownUsers, nil, "" }, ""},
 	} {
@@ -314,7 +320,8 @@ func TestSaysOnceThatEarlyElectionsAreOff(t *testing.T) {
 			tt.change(&cfg)
 			srv := start(t, cfg)
 			natstest.Check(t, srv.Restart(testContext(t)))
-			if got, want := embedded.Metadata(srv)[replicas.EarlyElectionsKey] != "", tt.name == "default"; got != want {
+			wantOn := tt.name == "default" || tt.name == "client certificates"
+			if got, want := embedded.Metadata(srv)[replicas.EarlyElectionsKey] != "", wantOn; got != want {
 				t.Errorf("the metadata announces early elections: %v, want %v", got, want)
 			}
 

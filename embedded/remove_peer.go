@@ -20,6 +20,9 @@ import (
 // in-process connection needs no password: srv.Connect(nats.UserInfo("system", "")).
 //
 // With a file of [Init], the option also trusts its authority, unless the connection has others.
+//
+// If the servers require client certificates, the connection needs one too. Such servers do not
+// refuse a wrong password, but give it the clients' account, in which [RemovePeer] fails.
 func SystemUser(path string) (nats.Option, error) {
 	c, err := servercreds.Read(path)
 	if err != nil {
