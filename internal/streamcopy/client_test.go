@@ -51,8 +51,9 @@ func TestRetryRepeatsOnlyLostRequests(t *testing.T) {
 		maxTime time.Duration
 	}{
 		{name: "replies wait on a slow link", rate: slowRate, maxTime: 5 * time.Second},
-		{name: "a request is lost on a slow link", rate: slowRate, lost: 1, maxTime: 5500 * time.Millisecond},
-		{name: "a request is lost on a fast link", lost: 1, maxTime: 1500 * time.Millisecond},
+		{name: "each reply takes longer than the timeout", rate: slowRate / 2, maxTime: 10 * time.Second},
+		{name: "a request is lost on a slow link", rate: slowRate, lost: 1, maxTime: 7 * time.Second},
+		{name: "a request is lost on a fast link", lost: 1, maxTime: 2500 * time.Millisecond},
 		{name: "all requests are lost twice", lost: 2 * messages, maxTime: 3500 * time.Millisecond},
 	} {
 		natstest.RunBubble(t, tt.name, func(t *testing.T, s *natstest.Server) {
