@@ -14,8 +14,10 @@ import (
 
 const (
 	// windowBytes limits what is in flight, because leases may share a link between servers.
-	windowBytes         = 2 << 20
-	maxParallelRequests = 16
+	windowBytes = 2 << 20
+	// maxParallelRequests is the limit that remains if large messages follow small ones. That many
+	// replies with 1 MiB in Base64 cross a link of 2 MB/s within the server's write deadline.
+	maxParallelRequests = 14
 )
 
 // A streamReader returns the messages that follow the copy of a stream, in order.
