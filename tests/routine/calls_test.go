@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -21,14 +20,18 @@ import (
 const (
 	callTimeout = 5 * time.Second
 	// These are the mean times between two calls of one row. Calls to JetStream cost more.
-	messageInterval = 15 * time.Millisecond
-	storeInterval   = 40 * time.Millisecond
+	messageInterval   = 15 * time.Millisecond
+	storeInterval     = 40 * time.Millisecond
+	broadcastInterval = 150 * time.Millisecond
 	// deliveryTimeout is how long accepted messages get after the last call. A lost delivery of a
 	// stored message is repeated after 5 s.
 	deliveryTimeout = 12 * time.Second
 
 	plainRequestRow = "plain request"
 	plainPublishRow = "plain publish"
+	durableRow      = "Durable"
+	broadcastRow    = "Durable broadcast"
+	groupRow        = "consumer group"
 )
 
 // A call is one kind of call, and what it promises.
@@ -43,11 +46,12 @@ type call struct {
 type delivery int
 
 const (
-	noMessage   delivery = iota
-	atMostOnce           // where the cell allows a failure, the message may vanish without a report
-	exactlyOnce          // unless it is reported as undeliverable
-	atLeastOnce          // the caller retries
-	stored               // exactly once, but again if its handler's host is lost
+	noMessage    delivery = iota
+	atMostOnce            // where the cell allows a failure, the message may vanish without a report
+	exactlyOnce           // unless it is reported as undeliverable
+	atLeastOnce           // the caller retries
+	stored                // exactly once, but again if a fault keeps its handler from confirming it
+	storedForAll          // like stored, at each replica
 )
 
 func onlyError[T any](_ T, err error) error { return err }
@@ -78,7 +82,7 @@ var request = requestCall(exactlyOnce, func(ctx context.Context, s *system, r *r
 })
 
 var keyRequest = requestCall(exactlyOnce, func(ctx context.Context, _ *system, r *record) error {
-	return onlyError(r.caller.keys.Request(ctx, string(r.data()), r.data()))
+	return onlyError(r.caller.keys.Request(ctx, r.addressToKey(), r.data()))
 })
 
 // withRetry is the advice of docs/server-maintenance.md.
@@ -95,7 +99,7 @@ var retriedRequest = requestCall(atLeastOnce, func(ctx context.Context, s *syste
 })
 
 var retriedKeyRequest = requestCall(atLeastOnce, func(ctx context.Context, _ *system, r *record) error {
-	return onlyError(withRetry(middleware.Keys{Group: r.caller.keys}).Request(ctx, fabric.PID(r.data()), r.data()))
+	return onlyError(withRetry(middleware.Keys{Group: r.caller.keys}).Request(ctx, fabric.PID(r.addressToKey()), r.data()))
 })
 
 func sendInMode(mode fabric.Mode) func(context.Context, *system, *record) error {
@@ -115,18 +119,32 @@ var sendDurable = storeCall(stored, func(ctx context.Context, s *system, r *reco
 	return r.caller.node.SendMsg(ctx, &fabric.Message{To: r.addressTo(s.pickSurvivor()), Mode: fabric.Durable, Data: r.data()})
 })
 
+var broadcastDurable = call{
+	interval: broadcastInterval, delivery: storedForAll,
+	do: func(ctx context.Context, _ *system, r *record) error {
+		return r.caller.node.SendMsg(ctx, &fabric.Message{To: fabric.Everyone, Mode: fabric.Durable, Data: r.data()})
+	},
+}
+
 // publishOrder feeds the consumer group. The row is about that group, so the plain client retries.
 var publishOrder = storeCall(stored, func(ctx context.Context, _ *system, r *record) error {
+	return retryPlainCall(ctx, func(ctx context.Context) error {
+		return onlyError(r.caller.js.Publish(ctx, fmt.Sprint("orders.", r.id%100), r.data(), jetstream.WithMsgID(string(r.data()))))
+	})
+})
+
+// retryPlainCall repeats a call of nats.go until it succeeds or ctx ends.
+func retryPlainCall(ctx context.Context, do func(context.Context) error) error {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, time.Second)
-		_, err := r.caller.js.Publish(attempt, fmt.Sprint("orders.", r.id%100), r.data(), jetstream.WithMsgID(string(r.data())))
+		err := do(attempt)
 		cancel()
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
-})
+}
 
 var readLeader = storeCall(noMessage, func(ctx context.Context, _ *system, r *record) error {
 	return onlyError(r.caller.election.Leader(ctx))
@@ -141,9 +159,10 @@ var inspectLock = storeCall(noMessage, func(ctx context.Context, _ *system, r *r
 })
 
 var tryTakenLock = storeCall(noMessage, func(ctx context.Context, _ *system, r *record) error {
-	_, err := r.caller.locks.TryAcquire(ctx, steadyName)
+	l, err := r.caller.locks.TryAcquire(ctx, steadyName)
 	switch {
 	case err == nil:
+		l.Release(ctx) // a long outage may have ended the holder's lease
 		return errors.New("got a lock that another holds")
 	case errors.Is(err, lock.ErrTaken):
 		return nil
@@ -156,15 +175,21 @@ var takeFreeLock = storeCall(noMessage, func(ctx context.Context, _ *system, r *
 })
 
 var getValue = storeCall(noMessage, func(ctx context.Context, s *system, r *record) error {
-	owner, _ := s.pickOwner(r)
+	owner, _, err := s.pickOwner(ctx, r)
+	if err != nil {
+		return err
+	}
 	return onlyError(owner.keys.Get(ctx, fmt.Sprint("value-", r.id)))
 })
 
 // putValue uses a key of its own, because a Put is not retried once a later one for its key has begun.
 var putValue = storeCall(noMessage, func(ctx context.Context, s *system, r *record) error {
-	owner, partition := s.pickOwner(r)
+	owner, partition, err := s.pickOwner(ctx, r)
+	if err != nil {
+		return err
+	}
 	key := fmt.Sprint("value-", r.id)
-	err := owner.keys.Put(ctx, partition, key, r.data())
+	err = owner.keys.Put(ctx, partition, key, r.data())
 	if err == nil {
 		r.storedKey = key
 	}
@@ -176,7 +201,7 @@ var putValue = storeCall(noMessage, func(ctx context.Context, s *system, r *reco
 
 // checkStoredValues reads back the value of each Put that has returned nil.
 func (s *system) checkStoredValues() {
-	reader := s.replica(replicaCount - 2) // it is not on lostHost
+	reader := s.replica(thirdHost)
 	for _, r := range s.ledger.records {
 		if r.storedKey == "" {
 			continue
@@ -188,46 +213,46 @@ func (s *system) checkStoredValues() {
 }
 
 // pickOwner chooses a replica to make the call r, and a partition that it holds.
-func (s *system) pickOwner(r *record) (owner *replica, partition int) {
-	for ; ; time.Sleep(time.Millisecond) {
+func (s *system) pickOwner(ctx context.Context, r *record) (owner *replica, partition int, err error) {
+	for ; ctx.Err() == nil; time.Sleep(time.Millisecond) {
 		owner, partition = s.replica(rand.N(replicaCount)), rand.N(partitions)
 		if _, err := owner.keys.Token(partition); err == nil && !owner.stopping.Load() && !owner.lost.Load() {
 			r.from = owner.process
-			return owner, partition
+			return owner, partition, nil
 		}
 	}
+	return nil, 0, errors.New("no replica holds a partition")
 }
 
 // runUnderTraffic makes the calls of all rows before, during and after event. A call does not wait
 // for the previous one. It returns when all accepted messages should have been handled.
 func (s *system) runUnderTraffic(event func(*system)) {
-	var calls sync.WaitGroup
 	traffic, stop := context.WithCancel(s.t.Context())
-	defer calls.Wait() // also if the event fails the test
+	defer s.calls.Wait() // also if the event fails the test
 	defer stop()
 	for _, row := range callRows {
-		calls.Go(func() {
+		s.calls.Go(func() {
 			for traffic.Err() == nil {
-				calls.Go(func() { s.makeCall(row) })
+				s.calls.Go(func() { s.makeCall(row.name, row.call, s.pickCaller()) })
 				time.Sleep(rand.N(2 * row.call.interval * time.Duration(s.slowdown.Load())))
 			}
 		})
 	}
 
-	s.monitor.start()
+	s.timeline.traffic.from = time.Now()
 	pauseAbout(500 * time.Millisecond)
 	event(s)
-	s.monitor.stop()
+	s.timeline.traffic.to = time.Now()
 
 	stop()
-	calls.Wait()
+	s.calls.Wait()
 	time.Sleep(deliveryTimeout)
 }
 
-func (s *system) makeCall(row callRow) {
+func (s *system) makeCall(row string, call call, c *caller) {
 	ctx, cancel := context.WithTimeout(s.t.Context(), callTimeout)
 	defer cancel()
-	r := s.ledger.begin(row.name, s.pickCaller())
-	r.err = row.call.do(ctx, s, r)
+	r := s.ledger.begin(row, c)
+	r.err = call.do(ctx, s, r)
 	r.ended = time.Now()
 }

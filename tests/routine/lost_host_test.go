@@ -29,10 +29,10 @@ func TestPartitionsAfterALostHost(t *testing.T) {
 	}{
 		{"silent follower", hostLoss{end: powerOff, leader: 1}, lease, failoverTimeout},
 		{"silent follower", hostLoss{end: powerOff, leader: 1}, fabric.DefaultLease, fabric.DefaultLease * 17 / 10},
-		{"silent leader", hostLoss{end: powerOff, leader: lostHost}, lease, 2*lease + maxElectionTime},
+		{"silent leader", hostLoss{end: powerOff, leader: faultyHost}, lease, 2*lease + maxElectionTime},
 		{"closed follower", hostLoss{end: kill, leader: 1}, lease, lease + 3*time.Second},
 		{"closed follower", hostLoss{end: kill, leader: 1}, fabric.DefaultLease, fabric.DefaultLease + 3*time.Second},
-		{"closed leader", hostLoss{end: kill, leader: lostHost}, lease, 2*lease + maxElectionTime},
+		{"closed leader", hostLoss{end: kill, leader: faultyHost}, lease, 2*lease + maxElectionTime},
 	} {
 		t.Run(fmt.Sprintf("%s/%v", row.name, row.lease), func(t *testing.T) {
 			if i > 0 {
@@ -57,7 +57,7 @@ func partitionsIdleAfter(t *testing.T, servers *memcluster.Cluster, loss hostLos
 	for i := range 2 * memcluster.Size { // the first member is the coordinator
 		host := i % memcluster.Size
 		link := servers.Link(host)
-		if host == lostHost {
+		if host == faultyHost {
 			lostLinks = append(lostLinks, link)
 		}
 		node := natstest.Must(fabric.Join(t.Context(), fabric.Config{
@@ -77,7 +77,7 @@ func partitionsIdleAfter(t *testing.T, servers *memcluster.Cluster, loss hostLos
 					t.Errorf("partition %d has %d holders, want 1", task.Index(), n)
 				}
 				defer holders[task.Index()].Add(-1)
-				if host != lostHost {
+				if host != faultyHost {
 					onSurvivors.Add(1)
 					defer onSurvivors.Add(-1)
 				}
@@ -93,7 +93,7 @@ func partitionsIdleAfter(t *testing.T, servers *memcluster.Cluster, loss hostLos
 	for _, link := range lostLinks {
 		link.Cut()
 	}
-	loss.endServer(t, servers)
+	replaceLeaders(t, servers, loss.endServer)
 	natstest.Eventually(t, "the remaining members to have all partitions", func() bool { return onSurvivors.Load() == partitions })
 	return time.Since(lostAt)
 }

@@ -41,6 +41,15 @@ func (s *system) probeReconnect(i int) (awaitReply func()) {
 	})
 }
 
+// probeBroadcasts makes each caller begin a durable broadcast, and returns while their first
+// requests are in flight. The calls belong to the table's row.
+func (s *system) probeBroadcasts() {
+	for _, c := range s.callers {
+		s.calls.Go(func() { s.makeCall(broadcastRow, broadcastDurable, c) })
+	}
+	time.Sleep(s.network.serverDelay / 2)
+}
+
 // probe sends requests from the last host to a single worker on replica i, and returns when they
 // have arrived. Each must succeed. A run can have only one probe.
 func (s *system) probe(i int, what string, requests int, handle func(context.Context) error) (awaitReplies func()) {

@@ -33,9 +33,13 @@ const (
 	workers      = 64
 	handlerTime  = 20 * time.Millisecond
 
-	service     = "shop"
-	keyGroup    = "carts"
-	orderStream = "ORDERS"
+	// mailInFlight is low, so that even the table's few messages make a mailbox renew its pulls.
+	mailInFlight = 16
+
+	service       = "shop"
+	keyGroup      = "carts"
+	orderStream   = "ORDERS"
+	invoiceStream = "INVOICES"
 	// A caller leads this election and holds this lock throughout, for the others to read.
 	steadyName = "steady"
 )
@@ -48,28 +52,37 @@ type network struct {
 
 // A system is the servers and processes of one run.
 type system struct {
-	t        *testing.T
-	servers  *memcluster.Cluster
-	network  network
-	callers  []*caller
-	ledger   ledger
-	monitor  workMonitor
-	timeline timeline // only the test's goroutine uses it
+	t       *testing.T
+	servers *memcluster.Cluster
+	network network
+	callers []*caller
+	ledger  ledger
+	calls   sync.WaitGroup // those in flight, and the goroutines that begin them
+	monitor workMonitor
+
+	// Only the test's goroutine uses these.
+	timeline   timeline
+	steadyTerm *election.Term
+	steadyLock *lock.Lock
 
 	// slowdown multiplies the time between calls, for an event that takes long.
 	slowdown atomic.Int64
+	// wantsLongRun is passed on to the next replica that starts.
+	wantsLongRun atomic.Bool
 
 	mu       sync.Mutex // guards replicas
 	replicas [replicaCount]*replica
 }
 
-// A process has a node, and a plain connection for the controls. Both use one network path.
+// A process has a node, and a plain connection for the controls. Both begin on its host's server.
+// nats.go chooses a server for each connection, so the node's further ones go to the other servers.
 type process struct {
-	host  int
-	link  *memcluster.Link
-	node  *fabric.Node
-	plain *nats.Conn
-	lost  atomic.Bool // its host is lost; it keeps running, so that it can show an overlap
+	host      int
+	link      *memcluster.Link
+	plainLink *memcluster.Link
+	node      *fabric.Node
+	plain     *nats.Conn
+	lost      atomic.Bool // its host is lost; it keeps running, so that it can show an overlap
 }
 
 // A caller makes the calls of the table. It is not deployed.
@@ -84,15 +97,18 @@ type caller struct {
 // A replica handles the calls, and runs the work of the table.
 type replica struct {
 	*process
-	keys     *balance.Group
-	control  *nats.Subscription
-	stopping atomic.Bool
-	stopWork context.CancelFunc
-	work     sync.WaitGroup
-	handlers sync.WaitGroup
+	number     int
+	keys       *balance.Group
+	control    *nats.Subscription
+	monitor    *workMonitor
+	hasLongRun atomic.Bool // its next run of the job takes longRunTime
+	stopping   atomic.Bool
+	stopWork   context.CancelFunc
+	work       sync.WaitGroup
+	handlers   sync.WaitGroup
 }
 
-func startSystem(t *testing.T, servers *memcluster.Cluster, network network) *system {
+func startSystem(t *testing.T, servers *memcluster.Cluster, network network, column column) *system {
 	s := &system{t: t, servers: servers, network: network}
 	s.slowdown.Store(1)
 	servers.Delay(network.serverDelay)
@@ -101,28 +117,52 @@ func startSystem(t *testing.T, servers *memcluster.Cluster, network network) *sy
 	natstest.CreateStream(t, natstest.JetStream(t, admin), jetstream.StreamConfig{
 		Name: orderStream, Subjects: []string{"orders.*"}, Replicas: memcluster.Size,
 	})
+	natstest.CreateStream(t, natstest.JetStream(t, admin), jetstream.StreamConfig{
+		Name: invoiceStream, Subjects: []string{"invoices.*"}, Replicas: memcluster.Size,
+	})
 	admin.Close()
 
-	for i := range replicaCount {
+	// The first replica gets all work that only one can have, before the others start.
+	s.wantsLongRun.Store(column.failsOver)
+	s.startReplica(0)
+	for _, row := range []string{leaderRow, streamLeaderRow, jobRow} {
+		natstest.Eventually(t, "the first "+row, func() bool { return s.monitor.holds(replicaPID(0), row) })
+	}
+	for i := 1; i < replicaCount; i++ {
 		s.startReplica(i)
 	}
 	for host := range memcluster.Size {
 		s.startCaller(host)
 	}
-	steady := s.callers[memcluster.Size-1]
-	natstest.Must(steady.election.Campaign(t.Context()))(t)
-	natstest.Must(steady.locks.Acquire(t.Context(), steadyName))(t)
+	s.holdSteadyNames()
 
 	time.Sleep(3 * time.Second) // until the partitions are divided
 	servers.MoveLeaders(0)
 	return s
 }
 
+// holdSteadyNames makes the last caller take the election and the lock of steadyName, unless it
+// still has them.
+func (s *system) holdSteadyNames() {
+	c, ctx := s.callers[thirdHost], natstest.Within(s.t, recoveryTimeout)
+	if s.steadyTerm != nil && s.steadyTerm.Valid() && s.steadyLock.Context().Err() == nil {
+		return
+	}
+
+	if s.steadyTerm != nil {
+		s.steadyTerm.Resign(ctx)
+		s.steadyLock.Release(ctx)
+	}
+	s.steadyTerm = natstest.Must(c.election.Campaign(ctx))(s.t)
+	s.steadyLock = natstest.Must(c.locks.Acquire(ctx, steadyName))(s.t)
+}
+
 // startProcess joins the fabric. On host 1, processes know only a load balancer's address, and so
 // stay disconnected for a moment when their server stops.
 func (s *system) startProcess(host int, cfg fabric.Config) *process {
-	p := &process{host: host, link: s.servers.Link(host)}
+	p := &process{host: host, link: s.servers.RotatingLink(host), plainLink: s.servers.Link(host)}
 	p.link.Delay(s.network.clientRoundTrip)
+	p.plainLink.Delay(s.network.clientRoundTrip)
 
 	cfg.Cluster = "routine"
 	cfg.Lease = lease
@@ -137,7 +177,7 @@ func (s *system) startProcess(host int, cfg fabric.Config) *process {
 
 	// The control reconnects as soon as a node does.
 	options := append(natstest.FastOptions(), nats.CustomReconnectDelay(plainReconnectDelay))
-	p.plain = natstest.Must(nats.Connect(cfg.URL, append(options, p.link.Options()...)...))(s.t)
+	p.plain = natstest.Must(nats.Connect(cfg.URL, append(options, p.plainLink.Options()...)...))(s.t)
 	s.t.Cleanup(p.plain.Close)
 	return p
 }
@@ -160,11 +200,14 @@ func (s *system) startCaller(host int) {
 
 func replicaPID(i int) fabric.PID { return fabric.PID(fmt.Sprint("replica-", i)) }
 
+func hostOf(replica int) int { return replica % memcluster.Size }
+
 func (s *system) startReplica(i int) {
 	t := s.t
-	r := &replica{process: s.startProcess(i%memcluster.Size, fabric.Config{
-		PID: replicaPID(i), Mailbox: fabric.Mailbox{On: true},
+	r := &replica{number: i, monitor: &s.monitor, process: s.startProcess(hostOf(i), fabric.Config{
+		PID: replicaPID(i), Mailbox: fabric.Mailbox{On: true, InFlight: mailInFlight},
 	})}
+	r.hasLongRun.Store(s.wantsLongRun.Swap(false))
 	s.startHandlers(r)
 
 	ctx, cancel := context.WithCancel(t.Context())
@@ -195,7 +238,7 @@ func (s *system) startReplica(i int) {
 func (s *system) startHandlers(r *replica) {
 	t, ctx := s.t, context.WithoutCancel(s.t.Context())
 	handleData := func(data []byte) {
-		s.ledger.noteHandled(data)
+		s.ledger.noteArrival(r.number, data)
 		time.Sleep(handlerTime)
 	}
 	handle := func(_ context.Context, m *fabric.Message) ([]byte, error) {
@@ -222,7 +265,7 @@ func (s *system) startHandlers(r *replica) {
 
 	// The control replies from timers, so that it too handles requests concurrently.
 	r.control = natstest.Must(r.plain.QueueSubscribe(service, service, func(m *nats.Msg) {
-		s.ledger.noteHandled(m.Data)
+		s.ledger.noteArrival(r.number, m.Data)
 		time.AfterFunc(handlerTime, func() { m.Respond(nil) })
 	}))(t)
 }
@@ -263,7 +306,7 @@ func (s *system) pickReplica(c *caller) int {
 // pickSurvivor is pickReplica for mail, which would wait for a lost replica without end.
 func (s *system) pickSurvivor() int {
 	for {
-		if i := rand.N(replicaCount); s.replica(i).host != lostHost {
+		if i := rand.N(replicaCount); !s.replica(i).lost.Load() {
 			return i
 		}
 	}
