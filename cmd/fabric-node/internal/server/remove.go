@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,11 +56,12 @@ func remove(ctx context.Context, a *cli.App, name, credentials string, force boo
 		return err
 	}
 	defer nc.Close()
+	loginHint := a.SystemLoginHint(ctx, nc)
 
 	if !force {
 		running, err := embedded.PeerRunning(ctx, nc, name)
 		if err != nil {
-			return withHint(err, "check that the server in -s or --context is running and has a system account, or name another one")
+			return withHint(err, cmp.Or(loginHint, "check that the server in -s or --context is running and has a system account, or name another one"))
 		}
 		if running {
 			return &exit.Error{Code: exit.Failed, Err: fmt.Errorf("server %s is running, so it was not removed", name), Hint: "stop it first, or add --force"}
@@ -69,6 +71,9 @@ func remove(ctx context.Context, a *cli.App, name, credentials string, force boo
 	ctx, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
 	defer cancel()
 	err = embedded.RemovePeer(ctx, nc, name)
+	if err != nil && loginHint != "" {
+		return withHint(err, loginHint)
+	}
 	if exit.Code(err) == exit.Timeout {
 		return &exit.Error{Code: exit.Timeout, Err: err,
 			Hint: "retry when a majority of the servers is running; if it is permanently lost, see: fabric-node server migrate --help"}
