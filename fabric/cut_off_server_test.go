@@ -183,6 +183,9 @@ func TestStreamConnStays(t *testing.T) {
 		{name: "replies are slow", mark: natstest.Long, event: func(_ *memcluster.Cluster, streamLink *memcluster.Link) {
 			streamLink.Delay(9 * time.Second)
 		}},
+		{name: "MaxReconnects(0) on a cut-off server", mark: natstest.Long, option: nats.MaxReconnects(0), event: func(c *memcluster.Cluster, _ *memcluster.Link) {
+			c.Isolate(streamServer)
+		}},
 		{name: "NoReconnect on a cut-off server", mark: natstest.Long, option: nats.NoReconnect(), event: func(c *memcluster.Cluster, _ *memcluster.Link) {
 			c.Isolate(streamServer)
 		}},
