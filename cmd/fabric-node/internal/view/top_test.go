@@ -32,6 +32,23 @@ func TestTopShowsCountsAndCommandsInFull(t *testing.T) {
 	}
 }
 
+func TestTopOmitsFailedMembers(t *testing.T) {
+	got := topScreen(t, &status.Fabric{
+		Gone:      []status.Departure{{PID: "crashed", Failed: true, Time: time.Now()}},
+		Elections: []status.Election{{Name: "billing", PID: "crashed", Since: time.Now().Add(-7 * time.Hour)}},
+		Groups: []status.Group{{Name: "sites", Total: 6, Held: 6, Members: []status.Holder{
+			{PID: "a", Count: 4, Indices: "0-3"}, {PID: "crashed", Count: 2, Indices: "4-5"},
+		}}},
+	})
+
+	if !strings.Contains(got, "×    4/6\n") {
+		t.Errorf("top shows\n%s\nwant 4/6 after a gap in the bar", got)
+	}
+	if strings.Contains(got, "7h") {
+		t.Errorf("top shows\n%s\nwant no age of a term", got)
+	}
+}
+
 // A bare count would read as an index.
 func TestTopShowsHoldingsAsStatusDoes(t *testing.T) {
 	got := topScreen(t, &status.Fabric{
