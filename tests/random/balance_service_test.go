@@ -116,6 +116,24 @@ func everyIndexWorks(actors []*actor) error {
 	return err
 }
 
+// everyIndexAdvances accepts an uneven division: "A broken link" in docs/reference/servers.md.
+func everyIndexAdvances(actors []*actor) error {
+	r := actors[0].run
+	total := r.groupPartitions
+	if total == 0 {
+		for _, a := range actors {
+			total += a.groupWorkers
+		}
+	}
+
+	for i := range total {
+		if r.effects.lastBy(indexName(i)) == nil {
+			return fmt.Errorf("index %d of %d has had no effect", i, total)
+		}
+	}
+	return nil
+}
+
 // checkIndices compares the effects with an even division among the actors' nodes.
 func (r *run) checkIndices(actors []*actor) error {
 	active := slices.DeleteFunc(slices.Clone(actors), func(a *actor) bool { return a.evicted.Load() })

@@ -30,6 +30,7 @@ func groups() *feature {
 		keys:          []string{"o.group.", "o.group.", "d.group."},
 		move:          func(operator *actor, p *process, away bool) { operator.setEvicted(groupName, p, away) },
 		converged:     everyIndexWorks,
+		advances:      everyIndexAdvances,
 		compareStatus: compareIndexHolders,
 		stalled:       stalledGroup,
 	}

@@ -24,13 +24,15 @@ func consumers() *feature {
 			{name: "read lag", do: seldom(readLag), nestable: true},
 			{name: "replay", do: seldom(replay)},
 		},
-		setUp:     func(r *run) { r.stream.create(r) },
-		serve:     func(a *actor) { a.takeTurn(&a.inConsumerGroup, a.runConsumer) },
-		keys:      []string{"o.consumers.", "d.consumers."},
-		move:      func(operator *actor, p *process, away bool) { operator.setEvicted(consumerGroup, p, away) },
-		offerWork: func(a *actor) error { return a.run.stream.publishToEachPartition(a) },
-		converged: everyMessageIsHandled,
-		stalled:   stalledConsumers,
+		setUp:        func(r *run) { r.stream.create(r) },
+		serve:        serveConsumer,
+		keys:         []string{"o.consumers.", "d.consumers."},
+		move:         func(operator *actor, p *process, away bool) { operator.setEvicted(consumerGroup, p, away) },
+		offerWork:    func(a *actor) error { return a.run.stream.publishToEachPartition(a) },
+		converged:    everyMessageIsHandled,
+		advances:     everyPartitionAdvances,
+		aroundReturn: redeployConsumers,
+		stalled:      stalledConsumers,
 	}
 }
 
@@ -44,6 +46,12 @@ func (r *run) consumerConfig() consume.Config {
 		cfg.Output = consume.Output{Stream: outputStream, Progress: "progress"}
 	}
 	return cfg
+}
+
+func serveConsumer(a *actor) {
+	a.run.hostOf(a.process).consumerSwitch.runWhileOn(a, func(a *actor) {
+		a.takeTurn(&a.inConsumerGroup, a.runConsumer)
+	})
 }
 
 // consumeStream often joins again at once, as a retry loop does. Messages arrive meanwhile.
@@ -99,6 +107,7 @@ func (a *actor) runConsumer() {
 }
 
 func (a *actor) handleStream(c *consume.Consumer, cb *callbacks) {
+	pass := a.run.stream.currentPass()
 	ctx, cancel := context.WithCancel(a.ctx)
 	defer cancel()
 	if !a.patient {
@@ -112,7 +121,7 @@ func (a *actor) handleStream(c *consume.Consumer, cb *callbacks) {
 			defer a.hold("key "+m.Key, m.Token, whileHeld(ctx))()
 			a.run.stream.checkOrder(a, m)
 			if a.run.consumerOutput {
-				m.Publish("out."+m.Key, fmt.Append(nil, m.Sequence))
+				m.Publish("out."+m.Key, []byte(outputOf(m.Sequence, pass)))
 			}
 
 			err := a.behave(ctx)
@@ -180,6 +189,24 @@ func everyMessageIsHandled(actors []*actor) error {
 		}
 		return ledger.checkOutputs(ctx, a.run)
 	})
+}
+
+// everyPartitionAdvances expects that a member's connection for the stream leaves a server that is
+// cut off: "A server without routes" in docs/reference/servers.md.
+func everyPartitionAdvances(actors []*actor) error {
+	a := actors[0]
+	r := a.run
+	if r.mayReturnToCutOffServer() {
+		return nil
+	}
+
+	if err := r.stream.checkHandled(); err != nil {
+		return err
+	}
+	time.Sleep(consume.DefaultSaveEvery) // the outputs are stored with the progress
+	ctx, cancel := context.WithTimeout(a.ctx, r.lease)
+	defer cancel()
+	return r.stream.checkOutputs(ctx, r)
 }
 
 func stalledConsumers(s *stoppage) []string {

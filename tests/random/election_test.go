@@ -28,6 +28,7 @@ func elections() *feature {
 		keys:          []string{"c.e.election", "e.election"},
 		move:          moveLeadership,
 		converged:     everyElectionHasALeader,
+		advances:      everyLeaderStores,
 		compareStatus: compareLeaders,
 		stalled:       stalledElections,
 	}
@@ -232,6 +233,16 @@ func everyElectionHasALeader(actors []*actor) error {
 			if err != nil {
 				return err
 			}
+		}
+	}
+	return nil
+}
+
+func everyLeaderStores(actors []*actor) error {
+	r := actors[0].run
+	for _, name := range r.allNames("election") {
+		if r.effects.lastBy(name) == nil {
+			return fmt.Errorf("no leader of %s has stored a checkpoint", name)
 		}
 	}
 	return nil

@@ -38,7 +38,8 @@ func messaging() *feature {
 		converged: func(actors []*actor) error {
 			return errors.Join(everyDurableMessageIsSettled(actors), actors[0].run.messages.checkLosses())
 		},
-		probe: exchangeMessages,
+		advances: everyMailboxAdvances,
+		probe:    exchangeMessages,
 	}
 }
 

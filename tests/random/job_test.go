@@ -33,6 +33,7 @@ func jobs() *feature {
 		leads:         true,
 		keys:          []string{"c.e.job", "e.job"},
 		converged:     everyJobRuns,
+		advances:      everyJobRuns,
 		compareStatus: compareJobHosts,
 		stalled:       func(s *stoppage) []string { return s.run.allJobs() },
 	}

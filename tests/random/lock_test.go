@@ -26,6 +26,7 @@ func locks() *feature {
 		leads:         true,
 		keys:          []string{"n._.lock."},
 		converged:     everyNodeGetsEveryLock,
+		advances:      everyNodeGetsEveryLock,
 		compareStatus: compareLockHolders,
 	}
 }

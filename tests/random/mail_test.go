@@ -2,6 +2,7 @@ package random
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -49,4 +50,22 @@ func sendSlowMessage(h *host, a *actor) {
 func (a *actor) handleSlowly(ctx context.Context) error {
 	sleep(ctx, a.between(2*time.Minute, 10*time.Minute))
 	return ctx.Err()
+}
+
+// everyMailboxAdvances lets each node send a durable message to itself. Only that mode depends on
+// the leaders of the servers.
+func everyMailboxAdvances(actors []*actor) error {
+	sent := map[*actor][]byte{}
+	for _, a := range actors {
+		sent[a] = a.newData()
+		a.sendWithin(a.run.lease, &fabric.Message{To: a.pid, Mode: fabric.Durable, Data: sent[a]})
+	}
+
+	time.Sleep(promptly)
+	for a, data := range sent {
+		if !a.hasReceived(data) {
+			return fmt.Errorf("%s has not got the durable message %s", a.name, data)
+		}
+	}
+	return nil
 }

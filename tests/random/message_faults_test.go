@@ -129,7 +129,7 @@ func (a *actor) joinClient(cfg fabric.Config) (*actor, error) {
 	p := &process{name: fmt.Sprint("client", r.clients.Add(1)), pid: cfg.PID, passive: cfg.Passive}
 	cfg.Cluster = clusterName
 	cfg.Lease = r.lease
-	r.servers.configure(&cfg, r.servers.newLink(a.dice))
+	r.servers.newLink(a.dice, &cfg, func([]byte) {})
 	r.messages.collectReports(p, &cfg)
 
 	ctx, cancel := context.WithTimeout(a.ctx, patientTimeout)

@@ -26,7 +26,7 @@ type feature struct {
 	// leads is set if only a node that may lead can serve.
 	leads bool
 
-	// The remaining fields may be nil, except for converged.
+	// The remaining fields may be nil, except for converged and advances.
 
 	// faults are those that only this feature has.
 	faults []fault
@@ -41,6 +41,10 @@ type feature struct {
 	offerWork func(*actor) error
 	// converged reports what has not worked during the last lease. It gets an actor on each node.
 	converged func(actors []*actor) error
+	// advances is like converged, during a lasting fault. It gets no actor that is cut off.
+	advances func(actors []*actor) error
+	// aroundReturn disturbs the feature's services in the seconds around the return of a server.
+	aroundReturn func(*serverReturn, *dice)
 	// probe makes calls that must succeed at the first attempt, once all features have converged.
 	probe func(actors []*actor) error
 	// compareStatus reports how the snapshot differs from what the services on these nodes do.
@@ -74,6 +78,8 @@ type plan struct {
 	stoppage bool // the episodes are followed by a stoppage
 
 	cluster *clusterPlan // nil if the plan has one server
+	// lastingFault, if not nil, takes a server away before the episodes, until all work has advanced.
+	lastingFault *serverFault
 
 	lease       time.Duration
 	tempo       time.Duration // the longest pause of a worker or a callback
@@ -240,8 +246,8 @@ func (p plan) String() string {
 	}
 	return fmt.Sprintf("features %q, operations %q, faults %q, %d episodes, stoppage %t, lease %v, tempo %v, latency %v, "+
 		"%d%% slow points, %d services, %d names, roles %t, election service %t, group mode %d, layout %d, %d partitions, "+
-		"move budget %d, rejoin %v, consumer output %t, partitioned stream %t, %v",
+		"move budget %d, rejoin %v, consumer output %t, partitioned stream %t, %v, lasting fault %v",
 		features, slices.Compact(operations), faults, p.episodes, p.stoppage, p.lease, p.tempo, p.latency,
 		p.slowPercent, p.services, p.names, p.roles, p.electionService, p.groupMode, p.groupLayout, p.groupPartitions,
-		p.groupMoveBudget, p.groupRejoin, p.consumerOutput, p.consumerPartitioned, p.cluster)
+		p.groupMoveBudget, p.groupRejoin, p.consumerOutput, p.consumerPartitioned, p.cluster, p.lastingFault)
 }

@@ -107,6 +107,8 @@ type plantedFault struct {
 	send          sendFunc
 	want          string
 
+	// lasts makes inject part of a lasting fault, which stops no server and needs three.
+	lasts             bool
 	needsSingleServer bool
 }
 
@@ -128,6 +130,29 @@ func plantedFaults() map[string]plantedFault {
 			feature: consumers(), want: "no progress of consumers",
 			inject: func(_ *host, a *actor) { a.run.stream.keys[1000] = "planted" },
 		},
+		"member that stalls during a fault": {
+			feature: consumers(), lasts: true, want: "no progress of consumers during a fault",
+			inject: func(_ *host, a *actor) {
+				for _, h := range a.run.hosts {
+					h.consumerSwitch.turnOff()
+				}
+			},
+		},
+		"job that stalls during a fault": {
+			feature: jobs(), lasts: true, want: "no progress of jobs during a fault",
+			inject: func(_ *host, a *actor) { a.newJob("job0").PauseJob(a.ctx, 0, "planted") },
+		},
+		"reset that replays nothing": {
+			feature: consumers(), want: "no progress of consumers",
+			inject: func(_ *host, a *actor) { a.run.stream.beginPass() },
+		},
+		"backlog that looks empty": {
+			feature: consumers(), want: "wrong lag",
+			inject: func(_ *host, a *actor) {
+				a.run.stream.beginPass()
+				(&serverReturn{run: a.run}).checkBacklog(a.dice)
+			},
+		},
 		"process that does not rejoin": {
 			feature: locks(), want: "no progress of members",
 			inject: func(_ *host, a *actor) { a.link.Cut() },
@@ -146,6 +171,9 @@ func plantedFaults() map[string]plantedFault {
 				m := a.pretendToSend(fabric.Reliable, "planted")
 				a.run.messages.recordReport(a.process, fabric.Undeliverable{To: m.To, ID: m.ID, Err: fabric.ErrUnreachable})
 			},
+		},
+		"Reliable message that is reported in a split, after an acknowledgement": {
+			feature: messaging(), inject: giveUpInSplit, want: "no progress of messaging: the reliable message planted",
 		},
 		"sender that reports too few messages at its end": {
 			feature: messaging(), want: "no progress of messaging: the reliable message second",
@@ -292,6 +320,20 @@ func (a *actor) pretendToSend(mode fabric.Mode, name string) *fabric.Message {
 	return m
 }
 
+// giveUpInSplit reports a message to a receiver that has acknowledged an earlier one.
+func giveUpInSplit(_ *host, a *actor) {
+	l := a.run.messages
+	earlier := a.newMessage(pids[0], fabric.Reliable, a.newData())
+	a.sendWithin(a.run.lease, earlier)
+	l.mu.Lock()
+	l.acknowledged[messageLink{from: a.process, to: earlier.To}] = l.find(earlier.To, earlier)
+	l.mu.Unlock()
+
+	defer l.split.begin()()
+	m := a.pretendToSend(fabric.Reliable, "planted")
+	l.recordReport(a.process, fabric.Undeliverable{To: m.To, ID: m.ID, Err: fabric.ErrUnreachable})
+}
+
 // broadcastToView sends a Reliable broadcast only to the members that the view shows at the moment.
 func broadcastToView(ctx context.Context, node *fabric.Node, m *fabric.Message) error {
 	isPassive := node.Incarnation() == 0
@@ -368,12 +410,21 @@ func planWithFault(name string, planted plantedFault) plan {
 			once.Do(func() { planted.inject(h, a) })
 		}
 	}
-	return plan{
+
+	p := plan{
 		features: []*feature{planted.feature}, faults: []fault{{name, inject}}, falsifyStatus: planted.falsifyStatus,
 		episodes: 1, stoppage: true, services: len(pids), names: 1, electionService: true, plantedSend: planted.send,
 		lease: fabric.DefaultLease, tempo: time.Second, jobInterval: time.Second,
 		groupMode: balance.StrictIndex, groupPartitions: 6, consumerPartitioned: true,
 	}
+	if planted.lasts {
+		start := func(a *actor, _ serverRoles) (end func()) {
+			inject(a.run.hostOf(a.process), a)
+			return func() {}
+		}
+		p.lastingFault = &serverFault{name: name, start: start, timeout: advanceTimeout}
+	}
+	return p
 }
 
 // planWithBug returns a plan without faults, in which each node commits the bug once.
@@ -404,7 +455,9 @@ func TestChecksFindPlantedBugs(t *testing.T) {
 	}
 
 	for name, want := range wants {
-		t.Run(name, func(t *testing.T) { checkFailure(t, runChild(t, program, seed, name), want) })
+		if !plantedFaults()[name].lasts {
+			t.Run(name, func(t *testing.T) { checkFailure(t, runChild(t, program, seed, name), want) })
+		}
 		if !plantedFaults()[name].needsSingleServer {
 			t.Run(name+" on three servers", func(t *testing.T) {
 				checkFailure(t, runChild(t, program, clusterSeed, name), want)

@@ -13,10 +13,9 @@ import (
 
 // servers are the NATS of a run: a singleServer, or a cluster. Only their own faults know which.
 type servers interface {
-	// newLink returns the network path of a new process.
-	newLink(d *dice) *natstest.Link
-	// configure makes a node connect over path, which is such a link or a tap on one.
-	configure(cfg *fabric.Config, path nats.InProcessConnProvider)
+	// newLink returns the network path of a new process, and makes cfg connect over it. onWrite
+	// gets all bytes that the process sends.
+	newLink(d *dice, cfg *fabric.Config, onWrite func([]byte)) *natstest.Link
 	// connect returns a plain client, which reconnects without end.
 	connect() *nats.Conn
 	// replicas returns how many replicas the streams of the test have.
@@ -48,10 +47,10 @@ type singleServer struct{ *natstest.Server }
 // singleServer is for the faults that only a plan with one server has.
 func (r *run) singleServer() singleServer { return r.servers.(singleServer) }
 
-func (s singleServer) newLink(*dice) *natstest.Link { return s.Link() }
-
-func (singleServer) configure(cfg *fabric.Config, path nats.InProcessConnProvider) {
-	cfg.NATS = []nats.Option{nats.InProcessServer(path)}
+func (s singleServer) newLink(_ *dice, cfg *fabric.Config, onWrite func([]byte)) *natstest.Link {
+	link := s.Link()
+	cfg.NATS = []nats.Option{nats.InProcessServer(link.Tap(onWrite))}
+	return link
 }
 
 func (s singleServer) connect() *nats.Conn {

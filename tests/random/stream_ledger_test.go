@@ -31,6 +31,7 @@ type streamLedger struct {
 	keys    map[uint64]string // of the messages whose publication was acknowledged, by sequence
 	handled map[uint64]bool
 	skipped map[uint64]bool // or asked to be skipped
+	pass    int             // how often beginPass was called
 }
 
 func (l *streamLedger) create(r *run) {
@@ -54,6 +55,32 @@ func (l *streamLedger) close() {
 		l.js.Conn().Close()
 	}
 }
+
+// useServer replaces the ledger's connection, if it has one. Nothing may use the ledger meanwhile.
+func (l *streamLedger) useServer(r *run, server int) {
+	if l.js != nil {
+		l.close()
+		l.js = natstest.JetStream(r.t, r.cluster().Connect(server))
+	}
+}
+
+// beginPass records that the group, which has no members, was reset to the first message. Each
+// message must be handled again, and get one more output.
+func (l *streamLedger) beginPass() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.pass++
+	clear(l.handled)
+}
+
+func (l *streamLedger) currentPass() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.pass
+}
+
+// outputOf returns the data of a message's output.
+func outputOf(seq uint64, pass int) string { return fmt.Sprintf("message %d in pass %d", seq, pass) }
 
 func (l *streamLedger) publishSome(a *actor) {
 	for range 1 + a.below(3) {
@@ -123,6 +150,18 @@ func (l *streamLedger) checkOrder(a *actor, m *consume.Message) {
 	}
 }
 
+// countUnhandled returns a lower bound of the group's backlog.
+func (l *streamLedger) countUnhandled() (count uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for seq := range l.keys {
+		if !l.handled[seq] && !l.skipped[seq] {
+			count++
+		}
+	}
+	return count
+}
+
 func (l *streamLedger) checkHandled() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -134,7 +173,8 @@ func (l *streamLedger) checkHandled() error {
 	return nil
 }
 
-// checkOutputs checks that each message has one output, unless it was skipped.
+// checkOutputs checks that each message has one output in this pass, unless it was skipped, and
+// that it had at most one in each earlier pass.
 func (l *streamLedger) checkOutputs(ctx context.Context, r *run) error {
 	if !r.consumerOutput {
 		return nil
@@ -157,14 +197,16 @@ func (l *streamLedger) checkOutputs(ctx context.Context, r *run) error {
 		next = m.Sequence + 1
 	}
 
+	for output, count := range outputs {
+		if count > 1 && !l.mayReplay.Load() {
+			failf("duplicate: %s has %d outputs", output, count)
+		}
+	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for seq := range l.keys {
-		count := outputs[fmt.Sprint(seq)]
-		if count > 1 && !l.mayReplay.Load() {
-			failf("duplicate: message %d has %d outputs", seq, count)
-		}
-		if count == 0 && !l.skipped[seq] {
+		if outputs[outputOf(seq, l.pass)] == 0 && !l.skipped[seq] {
 			return fmt.Errorf("message %d has no output", seq)
 		}
 	}
