@@ -157,6 +157,10 @@ func compareLockHolders(r *run, _ []*actor, snapshot *status.Fabric) error {
 	for _, name := range r.allNames("lock") {
 		for slot := 1; slot <= lockLimits[name]; slot++ {
 			resource := slotName(name, slot)
+			// With distant servers, a read can outlast a holder's turn, and then shows a predecessor.
+			if shown[resource] != "" && r.holders.wasTakenAfter(resource, r.statusReadBegan) {
+				continue
+			}
 			if holder := r.holders.holderOf(resource); holder != nil && shown[resource] != holder.node.PID() {
 				return fmt.Errorf("it shows the holder %q of %s, want %s", shown[resource], resource, holder.name)
 			}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/status"
@@ -32,6 +33,7 @@ func (r *run) readStatus() (*status.Fabric, error) {
 	ctx, cancel := context.WithTimeout(r.t.Context(), r.lease)
 	defer cancel()
 
+	r.statusReadBegan = time.Now()
 	snapshot, err := status.Read(ctx, status.Config{Conn: nc, Cluster: clusterName, AllLocks: true})
 	if err != nil {
 		return nil, err
