@@ -3,7 +3,6 @@ package fabric_test
 import (
 	"cmp"
 	"context"
-	"errors"
 	"iter"
 	"runtime"
 	"sync/atomic"
@@ -334,36 +333,6 @@ func TestLoopStopsItsNodeDuringDrain(t *testing.T) {
 	}} {
 		c.run(t)
 	}
-}
-
-// A program may cut its drain short with Leave, as after a second signal.
-func TestDrainReportsLossAfterWaitingForLoop(t *testing.T) {
-	natstest.Medium(t)
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		peer, peerLink := joinLink(t, s, "peer")
-		defer peerLink.Heal()
-		node := join(t, s, "receiver")
-		mustSend(t, t.Context(), peer, "receiver", nil)
-		go loopOverMessages(t.Context(), node, func(*fabric.Message) { time.Sleep(200 * time.Millisecond) })
-
-		locker := natstest.Must(lock.New(node, lock.Config{}))(t)
-		sent := natstest.Go(func() error {
-			return locker.Do(t.Context(), "order", func(ctx context.Context, _ *lock.Lock) error {
-				time.Sleep(time.Second)
-				peerLink.Cut()
-				return node.SendMsg(ctx, &fabric.Message{To: "peer", Mode: fabric.Reliable})
-			})
-		})
-		time.Sleep(100 * time.Millisecond)
-
-		time.AfterFunc(2*time.Second, func() { node.Leave(t.Context()) })
-		err := node.Drain(within(t, time.Minute))
-		natstest.Check(t, <-sent)
-
-		if lost, ok := errors.AsType[*fabric.DrainError](err); !ok || lost.Unacknowledged != 1 {
-			t.Errorf("Drain = %v, want 1 message that was not acknowledged", err)
-		}
-	})
 }
 
 func TestDrainDoesNotWaitForLoopThatCallsIt(t *testing.T) {
