@@ -1,0 +1,37 @@
+package mail
+
+import (
+	"context"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/replicas"
+)
+
+// currentStream returns a stream whose cached state is from a leader with a majority. It does not
+// wait for one, so the caller must retry.
+func (s *Store) currentStream(ctx context.Context, name string) (jetstream.Stream, error) {
+	stream, err := s.js.Stream(ctx, name)
+	if err != nil {
+		return nil, s.explainDenied("STREAM.INFO."+name, err)
+	}
+	if err := replicas.CheckLeader(stream.CachedInfo().Cluster); err != nil {
+		return nil, err
+	}
+	return stream, nil
+}
+
+// A leaderStream is a stream whose Info accepts only the reply of a leader with a majority.
+type leaderStream struct{ jetstream.Stream }
+
+func (s leaderStream) Info(ctx context.Context, opts ...jetstream.StreamInfoOpt) (info *jetstream.StreamInfo, err error) {
+	err = replicas.ReadFromLeader(ctx, kv.HandoverTimeout, func() (_ *jetstream.ClusterInfo, err error) {
+		info, err = s.Stream.Info(ctx, opts...)
+		if err != nil {
+			return nil, err
+		}
+		return info.Cluster, nil
+	})
+	return info, err
+}
