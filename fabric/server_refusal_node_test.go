@@ -159,6 +159,10 @@ func TestTopicsLeaveRoom(t *testing.T) {
 			}))
 		})
 		await(t, n, "first", "n")
+		// A standby makes its own subscriptions just after Join. If the topics came first, those
+		// would use up the reserve.
+		time.Sleep(time.Second)
+
 		for i, err := 0, error(nil); err == nil; i++ {
 			_, err = n.JoinTopic(t.Context(), fmt.Sprint("t", i))
 		}
