@@ -20,13 +20,16 @@ type clusterFixture struct {
 	cluster *memcluster.Cluster
 }
 
+func newClusterFixture(t *testing.T, c *memcluster.Cluster) *clusterFixture {
+	t.Helper()
+	js := natstest.JetStream(t, c.Connect(0))
+	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}, Replicas: 3})
+	return &clusterFixture{fixture: &fixture{t: t, js: js, handled: map[string][]string{}}, cluster: c}
+}
+
 // withCluster runs f with a new clusterFixture, in fake time.
 func withCluster(t *testing.T, f func(t *testing.T, b *clusterFixture)) {
-	memcluster.Bubble(t, func(t *testing.T, c *memcluster.Cluster) {
-		js := natstest.JetStream(t, c.Connect(0))
-		natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}, Replicas: 3})
-		f(t, &clusterFixture{fixture: &fixture{t: t, js: js, handled: map[string][]string{}}, cluster: c})
-	})
+	memcluster.Bubble(t, func(t *testing.T, c *memcluster.Cluster) { f(t, newClusterFixture(t, c)) })
 }
 
 // groupConfig returns the settings of a group of the stream ORDERS.

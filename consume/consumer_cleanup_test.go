@@ -81,3 +81,20 @@ func TestReaderWaitsForASlowDeletion(t *testing.T) {
 		}
 	})
 }
+
+// Several processes may observe under one PID.
+func TestObserverKeepsTheConsumerOfAnotherProcess(t *testing.T) {
+	natstest.Medium(t)
+	withFixture(t, func(t *testing.T, b *fixture) {
+		client := streamClient{node: b.node("a"), js: b.js, name: "ORDERS"}
+		cfg := jetstream.ConsumerConfig{OptStartSeq: 1}
+		other := natstest.Must(client.openFinite(t.Context(), cfg, true))(t)
+		other.release() // now only the server knows that the name is taken
+
+		natstest.Must(client.openFinite(t.Context(), cfg, true))(t).close(t.Context())
+
+		if _, err := b.js.Consumer(t.Context(), "ORDERS", other.info.Name); err != nil {
+			t.Errorf("looking up the other consumer = %v, want nil", err)
+		}
+	})
+}
