@@ -1,0 +1,175 @@
+package conn
+
+import (
+	"bytes"
+	"log/slog"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// A path is what one attempt to connect meets.
+type path struct {
+	dial, greeting time.Duration // how long each step takes
+	refused        bool
+}
+
+// A fakeNetwork replaces DNS and TCP below the node's own dialer. Each address leads to one server.
+type fakeNetwork struct {
+	server *natstest.Server
+	hosts  map[string][]string       // the IP addresses of each name
+	pathTo func(address string) path // called for each attempt, under mu
+
+	mu      sync.Mutex
+	sockets []*fakeSocket // in the order in which they were opened
+}
+
+// A fakeSocket records what the client does with a connection.
+type fakeSocket struct {
+	net.Conn
+	network *fakeNetwork
+	link    *natstest.Link
+	address string
+
+	// network.mu guards these fields.
+	login  string // the client's CONNECT line
+	closed bool
+}
+
+func (s *fakeSocket) Write(p []byte) (int, error) {
+	if bytes.HasPrefix(p, []byte("CONNECT ")) {
+		s.network.mu.Lock()
+		s.login = string(p)
+		s.network.mu.Unlock()
+	}
+	return s.Conn.Write(p)
+}
+
+func (s *fakeSocket) Close() error {
+	s.network.mu.Lock()
+	s.closed = true
+	s.network.mu.Unlock()
+	return s.Conn.Close()
+}
+
+func (n *fakeNetwork) dial(d net.Dialer, _, address string) (net.Conn, error) {
+	n.mu.Lock()
+	p := n.pathTo(address)
+	n.mu.Unlock()
+
+	if p.refused {
+		return nil, syscall.ECONNREFUSED
+	}
+	time.Sleep(min(p.dial, d.Timeout))
+	if p.dial > d.Timeout {
+		return nil, os.ErrDeadlineExceeded
+	}
+
+	link := n.server.Link()
+	link.DelayHandshake(p.greeting)
+	conn, err := link.InProcessConn()
+	if err != nil {
+		return nil, err
+	}
+
+	socket := &fakeSocket{Conn: conn, network: n, link: link, address: address}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.sockets = append(n.sockets, socket)
+	return socket, nil
+}
+
+// opened returns a copy of each socket that has been opened.
+func (n *fakeNetwork) opened() (sockets []fakeSocket) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, s := range n.sockets {
+		sockets = append(sockets, *s)
+	}
+	return sockets
+}
+
+// current returns the last socket on which the client has logged in.
+func (n *fakeNetwork) current() fakeSocket {
+	used := slices.DeleteFunc(n.opened(), func(s fakeSocket) bool { return s.login == "" })
+	return used[len(used)-1]
+}
+
+// connect connects to the URLs of cfg in their order. The test fails if it leaves a socket open.
+func (n *fakeNetwork) connect(t *testing.T, cfg Config) *Conn {
+	c := New(nil, cfg.Subjects)
+	c.reconnect = reconnectPolicy{gate: &c.gate, lease: cfg.Lease, log: slog.New(slog.DiscardHandler)}
+	o := nats.GetDefaultOptions()
+	o.Servers = strings.Split(cfg.URL, ",")
+	o.NoRandomize = true
+	for _, option := range c.options(cfg) {
+		if option != nil {
+			natstest.Check(t, option(&o))
+		}
+	}
+
+	c.gate.dialer.dial = n.dial
+	if r := c.gate.redialer; r != nil {
+		r.lookup = func(host string) ([]string, error) { return n.hosts[host], nil }
+	}
+	t.Cleanup(func() {
+		time.Sleep(2 * connectTimeout) // the attempts that have lost a race end by then
+		for _, s := range n.opened() {
+			if !s.closed {
+				t.Errorf("a socket to %s is still open", s.address)
+			}
+		}
+	})
+
+	c.NC = natstest.Must(o.Connect())(t)
+	t.Cleanup(c.NC.Close)
+	c.gate.Attach(c.NC)
+	return c
+}
+
+// A breakKind says how a connection ends.
+type breakKind int
+
+const (
+	serverFallsSilent breakKind = iota
+	serverCloses
+	clientLeaves
+)
+
+// timeReconnect breaks the connection, and returns how long c takes to reconnect once it notices.
+func (n *fakeNetwork) timeReconnect(t *testing.T, c *Conn, kind breakKind) time.Duration {
+	t.Helper()
+	synctest.Wait()
+	back := make(chan time.Time, 1) // capacity 1: one reconnect
+	handler := c.NC.ReconnectHandler()
+	c.NC.SetReconnectHandler(func(nc *nats.Conn) {
+		nc.SetReconnectHandler(handler)
+		handler(nc)
+		back <- time.Now()
+	})
+
+	switch kind {
+	case serverFallsSilent:
+		n.current().link.Cut()
+		c.CheckServer(t.Context())
+	case serverCloses:
+		n.current().link.Kill()
+	case clientLeaves:
+		c.Reconnect()
+	}
+
+	broke := time.Now()
+	took := natstest.Await(t, "the reconnect", back).Sub(broke)
+	natstest.Flush(t, c.NC)
+	return took
+}
