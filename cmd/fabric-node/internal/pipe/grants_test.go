@@ -68,6 +68,15 @@ func TestGrantTable(t *testing.T) {
 			ofNone, has := table.timeLeft(role{roleElection, "other"})
 			return []any{int(ofCrawl), int(ofBoss), int(ofAll), int(ofNone), has}
 		}, "0 7 0 0 false"},
+		{"a lease counts until its last grant is released, or has got another lease", func(table *grantTable) []any {
+			table.addGrants(crawl, []int{0, 1}, fixedValidity(3))
+			table.addGrants(crawl, []int{0}, fixedValidity(9))
+			withOld, _ := table.timeLeft(role{})
+			table.resolve(askStop(table, crawl, 1, 2))
+			withNew, _ := table.timeLeft(role{})
+			table.releaseRole(crawl)
+			return []any{int(withOld), int(withNew), len(table.leases.byRole)}
+		}, "3 9 0"},
 		{"an id is free again when its line has a result", func(table *grantTable) []any {
 			first, second, other := table.reserveID("7"), table.reserveID("7"), table.reserveID(`"7"`)
 			table.releaseID("7")
