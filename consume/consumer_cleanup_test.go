@@ -39,9 +39,9 @@ func TestReaderDoesNotWaitForACrashedServer(t *testing.T) {
 
 		b.cluster.Kill(2)
 
-		// The servers need 3 s to stop placing consumers there.
-		if got, want := timeToOpenReader(t, client), 4*time.Second; got > want {
-			t.Errorf("replacing the consumer took %v, want at most %v", got, want)
+		// If the wait ends too early, the new consumer can be placed on that server too.
+		if got := timeToOpenReader(t, client); got >= requestTimeout {
+			t.Errorf("replacing the consumer took %v, want less than %v", got, requestTimeout)
 		}
 	})
 }
