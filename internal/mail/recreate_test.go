@@ -3,6 +3,7 @@ package mail
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -115,4 +116,65 @@ func TestRecreateReplacesAnEmptyReplicatedStream(t *testing.T) {
 			t.Errorf("the first sequence is %d, want at most %d", ack.Sequence, maxSeq)
 		}
 	})
+}
+
+// A lostReplyClient loses one reply to a step of the replacement, which the server has carried out.
+type lostReplyClient struct {
+	jetstream.JetStream
+	step string
+	lost atomic.Bool
+}
+
+func (c *lostReplyClient) reply(ctx context.Context, step string, err error) error {
+	if step != c.step || c.lost.Swap(true) {
+		return err
+	}
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func (c *lostReplyClient) UpdateStream(ctx context.Context, cfg jetstream.StreamConfig) (jetstream.Stream, error) {
+	st, err := c.JetStream.UpdateStream(ctx, cfg)
+	return st, c.reply(ctx, "close", err)
+}
+
+func (c *lostReplyClient) Stream(ctx context.Context, name string) (jetstream.Stream, error) {
+	st, err := c.JetStream.Stream(ctx, name)
+	if err == nil && st.CachedInfo().Config.MaxBytes == closedBytes {
+		err = c.reply(ctx, "poll", nil)
+	}
+	return st, err
+}
+
+func (c *lostReplyClient) DeleteStream(ctx context.Context, name string) error {
+	return c.reply(ctx, "delete", c.JetStream.DeleteStream(ctx, name))
+}
+
+func (c *lostReplyClient) CreateStream(ctx context.Context, cfg jetstream.StreamConfig) (jetstream.Stream, error) {
+	st, err := c.JetStream.CreateStream(ctx, cfg)
+	return st, c.reply(ctx, "create", err)
+}
+
+// A lost reply must neither keep senders out until the caller's deadline, nor end the call before
+// it has recreated the mailboxes.
+func TestRecreateCompletesDespiteALostReply(t *testing.T) {
+	natstest.Long(t)
+	for _, step := range []string{"close", "poll", "delete", "create"} {
+		t.Run(step, func(t *testing.T) {
+			withHighNumbers(t, func(t *testing.T, _ *memcluster.Cluster, store *Store) {
+				client := &lostReplyClient{JetStream: store.js, step: step}
+				store.js = client
+
+				natstest.Check(t, recreateWithin(t, store, drainTimeout+5*time.Second))
+
+				if !client.lost.Load() {
+					t.Error("no reply was lost")
+				}
+				ack := natstest.Must(store.js.Publish(natstest.Within(t, time.Minute), "m.b.a", nil))(t)
+				if ack.Sequence > maxSeq {
+					t.Errorf("the first sequence is %d, want at most %d", ack.Sequence, maxSeq)
+				}
+			})
+		})
+	}
 }
