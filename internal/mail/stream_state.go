@@ -2,6 +2,7 @@ package mail
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -20,6 +21,26 @@ func (s *Store) currentStream(ctx context.Context, name string) (jetstream.Strea
 		return nil, err
 	}
 	return stream, nil
+}
+
+// Current returns info, a result of [Store.Streams], if that is from a leader with a majority.
+// Otherwise it reads the stream's state again, from such a leader.
+func (s *Store) Current(ctx context.Context, info *jetstream.StreamInfo) (*jetstream.StreamInfo, error) {
+	if replicas.CheckLeader(info.Cluster) == nil {
+		return info, nil
+	}
+
+	current, err := retryIfUnanswered(ctx, s, func(ctx context.Context) (*jetstream.StreamInfo, error) {
+		stream, err := s.js.Stream(ctx, info.Config.Name)
+		if err != nil {
+			return nil, err
+		}
+		return leaderStream{stream}.Info(ctx)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("stream %s: %w", info.Config.Name, err)
+	}
+	return current, nil
 }
 
 // A leaderStream is a stream whose Info accepts only the reply of a leader with a majority.
