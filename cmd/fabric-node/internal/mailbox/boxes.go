@@ -59,6 +59,10 @@ func newMailDelete(a *cli.App) *cobra.Command {
 		Long: `Delete the mailbox of a PID that will not be used again, and the durable messages that wait
 for it. Its dead letters stay; mail purge deletes those.
 
+Stop the process first, because one that is reconnecting can count as stopped. Just after
+the mailbox's leader has changed, the command waits up to 7 s for a process that has
+crashed, so repeat it then, or raise --timeout.
+
 The exit code is 1 if the process is running, and 4 if the PID has neither a mailbox nor
 waiting messages.`,
 		Example: `  fabric-node mail delete -k shop web-3`,
