@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/lease"
 	"github.com/natsfabric/natsfabric/internal/outage"
@@ -21,28 +22,58 @@ import (
 //
 // Delete returns the errors of [Election.CheckDelete]. It takes the claim like any candidate, so it cannot remove values
 // that a leader is using. If the last leader crashed and no member has noticed, Delete first waits out that leader's
-// lease, which is [JobLease] for most jobs.
+// lease, which is [JobLease] for most jobs. For a follower of the schedule that crashed unnoticed,
+// it waits up to 9 s, or half of the time to its deadline, because a running one looks the same
+// just after an outage.
+//
+// Stop the candidates first. Between two terms, as after an outage, an election has no leader for a
+// moment, and Delete then succeeds.
 //
 // The node must not be passive, and needs [fabric.RoleCandidate]. If Delete fails halfway, call it again.
 func (e *Election) Delete(ctx context.Context) (err error) {
 	defer e.host.Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
-
-	const anyAge = time.Duration(math.MinInt64)
 
 	// This polls until the claim is free. Unlike pause.Retry, it returns every error.
 	for attempt := 0; ; attempt++ {
 		if err := e.CheckDelete(ctx); err != nil {
 			return err
 		}
-		// If a crashed leader still holds the claim, the first call only releases it.
-		deleted, err := e.host.Session.Forget(ctx, e.key, anyAge, false)
-		if err == nil && len(deleted) == 0 {
-			if err = pause.Backoff(ctx, attempt); err == nil {
-				continue
-			}
+		if deleted, err := e.tryDelete(ctx); deleted || err != nil {
+			return err
 		}
-		return e.publicError(err)
+		if err := pause.Backoff(ctx, attempt); err != nil {
+			return e.publicError(err)
+		}
 	}
+}
+
+// tryDelete deletes an election whose users have no valid lease, unless one of them renews it. If a
+// crashed leader still holds the claim, the first call only releases that.
+func (e *Election) tryDelete(ctx context.Context) (deleted bool, err error) {
+	const anyAge = time.Duration(math.MinInt64)
+	session := e.host.Session
+
+	var found lease.ClaimRecord
+	keep := func(ctx context.Context, _ string, claim lease.ClaimRecord) (bool, error) {
+		found = claim
+		if claim.Held() { // this call deletes nothing
+			return false, nil
+		}
+		return electionrecord.IsFollowed(ctx, session.Bucket(), e.cfg.Name)
+	}
+	names, err := session.ForgetExcept(ctx, e.key, anyAge, false, keep)
+	heldByOther := found.Held() && found.PID != session.PID()
+	if err != nil || !heldByOther {
+		return len(names) > 0, e.publicError(err)
+	}
+
+	// A leader whose lease has resumed releases its claim and campaigns again. A retry would come
+	// between those two steps.
+	holder, alive, err := lease.AliveAs(ctx, session.Bucket(), found.PID)
+	if alive && holder.Inc == found.Inc {
+		return false, &InUseError{Election: e.cfg.Name, Users: []fabric.PID{fabric.PID(found.PID)}}
+	}
+	return false, e.publicError(err)
 }
 
 // CheckDelete returns the error with which [Election.Delete] would refuse now, or nil. It changes nothing, and also

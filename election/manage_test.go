@@ -82,6 +82,52 @@ func TestDeleteOfAFollowedJob(t *testing.T) {
 	})
 }
 
+// Just after an outage, a running process has no lease, like one that has crashed.
+func TestDeleteWhileAUserHasNoLease(t *testing.T) {
+	natstest.Medium(t)
+	lead := func(ctx context.Context, e *election.Election) error {
+		return e.Lead(ctx, func(ctx context.Context, _ *election.Term) error {
+			<-ctx.Done()
+			return ctx.Err()
+		})
+	}
+	follow := func(ctx context.Context, e *election.Election) error {
+		return e.Each(ctx, every(time.Hour), func(context.Context, *election.Term, time.Time) error { return nil })
+	}
+
+	for _, tt := range []struct {
+		name    string
+		use     func(context.Context, *election.Election) error
+		returns bool
+		timeout time.Duration
+		want    error
+	}{
+		{name: "the leader returns", use: lead, returns: true, timeout: time.Minute, want: election.ErrInUse},
+		{name: "the follower returns", use: follow, returns: true, timeout: time.Minute, want: election.ErrInUse},
+		{name: "the follower has crashed, and the deadline is short", use: follow, timeout: time.Second},
+	} {
+		natstest.RunBubble(t, tt.name, func(t *testing.T, s *natstest.Server) {
+			node, link := joinLink(t, s, "user")
+			link.Delay(50 * time.Millisecond) // so that the admin wins a race for the claim
+			used := electionWithGrace(t, node, 0)
+			ended := natstest.Go(func() error { return tt.use(t.Context(), used) })
+			t.Cleanup(func() { <-ended })
+			time.Sleep(2 * time.Second)
+
+			link.Sever()
+			time.Sleep(ttl + time.Second)
+			admin := electionWithGrace(t, join(t, s, "admin", func(c *fabric.Config) { c.Guest = true }), 0)
+			if tt.returns {
+				time.AfterFunc(500*time.Millisecond, link.Heal)
+			}
+
+			if err := admin.Delete(within(t, tt.timeout)); !errors.Is(err, tt.want) {
+				t.Errorf("Delete = %v, want %v", err, tt.want)
+			}
+		})
+	}
+}
+
 // A canceled run is not resumed by another host, and the job runs again at its next time.
 func TestAskCancel(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {

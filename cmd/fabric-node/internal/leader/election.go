@@ -25,7 +25,8 @@ func newElectionDelete(a *cli.App) *cobra.Command {
 		Use:   "delete NAME",
 		Short: "Delete an election that is no longer used",
 		Long: `Delete the election NAME, the values that its leaders have stored, and its warnings.
-Fencing tokens still rise if the name is used again.
+Fencing tokens still rise if the name is used again. Stop the candidates first, because
+nothing protects the election in the moment between two terms, as after an outage.
 
 The exit code is 1 if the election has a leader, and 4 if there is no such election.`,
 		Example: `  fabric-node election delete -k shop billing --dry-run
