@@ -119,13 +119,14 @@ func (s *system) limitRoutes() byteCounter {
 type result struct {
 	err               error
 	took              time.Duration
-	bytes             float64 // for each useful one
+	linkTime          time.Duration // what the link has needed for its bytes
+	bytes             float64       // for each useful one
 	member, bystander leaseRecord
 }
 
 func (r result) String() string {
-	return fmt.Sprintf("%.2f bytes for each useful one, in %.1f s; the member %v; the bystander %v",
-		r.bytes, r.took.Seconds(), r.member, r.bystander)
+	return fmt.Sprintf("%.2f bytes for each useful one, in %.1f s, of which the link needed %.1f s; the member %v; the bystander %v",
+		r.bytes, r.took.Seconds(), r.linkTime.Seconds(), r.member, r.bystander)
 }
 
 // measure prepares a workload on the fast network, and then runs it with a limited link.
@@ -149,6 +150,7 @@ func (s *system) measure(prepare workload, limit func(*system) byteCounter) (r r
 	time.Sleep(settleTime)
 	stopWatching()
 	watchers.Wait()
+	r.linkTime = time.Duration(carried()) * time.Second / rate
 	r.bytes = float64(carried()) / float64(work.usefulBytes)
 	return r
 }

@@ -16,6 +16,10 @@ const (
 	longLease = 10 * time.Second
 )
 
+// maxSlowdown is how many times longer a workload may take than the link needs for its bytes. Work
+// that pauses leaves the link idle, which neither its bytes nor the leases show.
+const maxSlowdown = 2
+
 // A leaseRule says what bulk work may do to the lease of a process.
 type leaseRule string
 
@@ -25,7 +29,7 @@ const (
 )
 
 // A cell has the limits of one workload on one link. Whatever it says, all of the work must
-// succeed.
+// succeed, within the time that maxSlowdown allows.
 type cell struct {
 	// maxBytes is how many bytes may cross the busiest direction of the link for each useful one.
 	maxBytes          float64
@@ -144,6 +148,10 @@ func (want cell) check(t *testing.T, got result) {
 	}
 	if got.bytes < 1 { // the work has bypassed the link, so the cell proves nothing
 		t.Errorf("%.2f bytes crossed the link for each useful one, want at least 1", got.bytes)
+	}
+
+	if limit := maxSlowdown * got.linkTime; got.took > limit {
+		t.Errorf("the work took %v, want at most %v", got.took, limit)
 	}
 
 	if want.member == keeps && got.member.without > 0 {
