@@ -197,7 +197,7 @@ func everyPartitionAdvances(actors []*actor) error {
 	a := actors[0]
 	r := a.run
 	if r.mayReturnToCutOffServer() {
-		return nil
+		return skippedCheck("a group's connection can return to the server that is cut off")
 	}
 
 	if err := r.stream.checkHandled(); err != nil {

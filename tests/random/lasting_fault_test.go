@@ -1,6 +1,7 @@
 package random
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -97,6 +98,15 @@ func (r *run) injectLastingFault(d *dice) {
 	c.AwaitReady()
 }
 
+// A skippedCheck is the reason why some work need not advance during a lasting fault. The seed
+// continues with all other checks, which include that this work recovers afterwards.
+type skippedCheck string
+
+func (s skippedCheck) Error() string { return string(s) }
+
+// skippedPrefix begins the line from which TestRandom counts a skippedCheck.
+const skippedPrefix = "progress not checked: "
+
 // awaitAdvance waits for a lease in which all work has an effect, although a server has just been
 // taken away.
 func (r *run) awaitAdvance(d *dice, target int) {
@@ -105,6 +115,11 @@ func (r *run) awaitAdvance(d *dice, target int) {
 
 	for {
 		err := r.checkOneLeaseWithout(d, target)
+		if reason, ok := errors.AsType[skippedCheck](err); ok {
+			logf("%s%s", skippedPrefix, reason)
+			return
+		}
+
 		took := time.Since(began).Round(time.Second)
 		if err == nil {
 			logf("advanced after %v", took)
@@ -117,6 +132,7 @@ func (r *run) awaitAdvance(d *dice, target int) {
 	}
 }
 
+// checkOneLeaseWithout returns a skippedCheck only if all work that it could check has advanced.
 func (r *run) checkOneLeaseWithout(d *dice, target int) error {
 	r.effects.clear()
 	offerErr := r.offerWork(r.newChecker(r.hosts[0], d))
@@ -132,22 +148,24 @@ func (r *run) checkOneLeaseWithout(d *dice, target int) error {
 	}
 	actors := slices.DeleteFunc(r.checkers(d), isCutOff)
 	if countCandidates(actors) == 0 {
-		logf("all nodes that may lead use server %d", target)
-		return nil
+		return skippedCheck("all nodes that may lead use the server that is cut off")
 	}
 
+	var skipped error
 	for _, f := range r.features {
-		if err := f.advances(actors); err != nil {
+		err := f.advances(actors)
+		if _, ok := errors.AsType[skippedCheck](err); ok {
+			skipped = err
+		} else if err != nil {
 			return fmt.Errorf("no progress of %s during a fault: %w", f.name, err)
 		}
 	}
-	return nil
+	return skipped
 }
 
 // mayReturnToCutOffServer reports whether a connection that leaves the server of the lasting fault
 // can reach it again, any number of times. So the manual says to list all servers.
-func (r *run) mayReturnToCutOffServer() bool {
-	plan := r.cluster().plan
-	listsAllServers := plan.url == memcluster.URLs && plan.homes == nil
-	return r.lastingFault.keepsClients && !listsAllServers
+func (p *plan) mayReturnToCutOffServer() bool {
+	listsAllServers := p.cluster.url == memcluster.URLs && p.cluster.homes == nil
+	return p.lastingFault.keepsClients && !listsAllServers
 }

@@ -41,7 +41,8 @@ type feature struct {
 	offerWork func(*actor) error
 	// converged reports what has not worked during the last lease. It gets an actor on each node.
 	converged func(actors []*actor) error
-	// advances is like converged, during a lasting fault. It gets no actor that is cut off.
+	// advances is like converged, during a lasting fault. It gets no actor that is cut off. It
+	// returns a skippedCheck if the manual promises no progress.
 	advances func(actors []*actor) error
 	// aroundReturn disturbs the feature's services in the seconds around the return of a server.
 	aroundReturn func(*serverReturn, *dice)

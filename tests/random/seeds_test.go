@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -27,6 +28,13 @@ const (
 	slowSeeds = "1-160"
 )
 
+// cutOffGroupSeed runs after either range. Its consumer group must advance while a server is cut
+// off, which no seed of gateSeeds checks.
+const cutOffGroupSeed = 765
+
+// skippedProgress matches the line that awaitAdvance logs for a skippedCheck.
+var skippedProgress = regexp.MustCompile(`(?m)` + skippedPrefix + `.*$`)
+
 // injectedFault matches the line that host.inject logs.
 var injectedFault = regexp.MustCompile(`(?m)/operator fault: (.*)$`)
 
@@ -40,13 +48,18 @@ func TestRandom(t *testing.T) {
 	seeds := selectSeeds(t)
 	program := childProgram(t)
 	var processorTime time.Duration
-	var failed []uint64
+	var failed, skipped []uint64
 	faults := map[string]int{}
 	for _, seed := range seeds {
 		result := runChild(t, program, seed, "")
 		processorTime += result.processorTime
 		for _, match := range injectedFault.FindAllSubmatch(result.log, -1) {
 			faults[string(match[1])]++
+		}
+		if line := skippedProgress.Find(result.log); line != nil {
+			// The summary of .ci/run counts skipped tests by their reason.
+			skipped = append(skipped, seed)
+			t.Run(fmt.Sprint("progress of seed ", seed), func(t *testing.T) { t.Skip(string(line)) })
 		}
 		if result.err != nil {
 			failed = append(failed, seed)
@@ -58,6 +71,22 @@ func TestRandom(t *testing.T) {
 	t.Logf("%d seeds (delays: %t, race detector: %t), %v of processor time each; failed: %v",
 		count, delay.Injected, natstest.Race, (processorTime / time.Duration(count)).Round(time.Millisecond), failed)
 	t.Logf("faults: %v", faults)
+	t.Logf("%d seeds skipped a check of progress: %v", len(skipped), skipped)
+}
+
+// A change to newPlan can give a seed another meaning. Choose a new cutOffGroupSeed then.
+func TestCutOffGroupSeedChecksProgress(t *testing.T) {
+	p := newPlan(cutOffGroupSeed)
+
+	if !slices.ContainsFunc(p.features, func(f *feature) bool { return f.name == consumers().name }) {
+		t.Errorf("the plan has no consumer group: %v", p)
+	}
+	if p.lastingFault == nil || !p.lastingFault.keepsClients {
+		t.Fatalf("the lasting fault is %q, want one whose server keeps its clients", p.lastingFault)
+	}
+	if p.mayReturnToCutOffServer() {
+		t.Errorf("the plan skips the check of its group's progress: %v", p)
+	}
 }
 
 // selectSeeds returns the seeds that the flags ask for.
@@ -76,6 +105,9 @@ func selectSeeds(t *testing.T) (seeds []uint64) {
 		if !*onlyClusters || runsOnCluster(seed) {
 			seeds = append(seeds, seed)
 		}
+	}
+	if *seedRange == "" {
+		seeds = append(seeds, cutOffGroupSeed)
 	}
 	if len(seeds) == 0 {
 		t.Fatalf("-seeds %s has no seed on three servers: those are the multiples of %d", text, clusterSeedInterval)
