@@ -129,7 +129,7 @@ var broadcastDurable = call{
 // publishOrder feeds the consumer group. The row is about that group, so the plain client retries.
 var publishOrder = storeCall(stored, func(ctx context.Context, _ *system, r *record) error {
 	return retryPlainCall(ctx, func(ctx context.Context) error {
-		return onlyError(r.caller.js.Publish(ctx, fmt.Sprint("orders.", r.id%100), r.data(), jetstream.WithMsgID(string(r.data()))))
+		return onlyError(r.caller.js.Publish(ctx, "orders."+r.orderKey(), r.data(), jetstream.WithMsgID(string(r.data()))))
 	})
 })
 

@@ -38,19 +38,27 @@ func TestPartitionsAfterALostHost(t *testing.T) {
 			if i > 0 {
 				natstest.Slow(t)
 			}
+
+			var idle, election time.Duration
 			memcluster.Bubble(t, func(t *testing.T, servers *memcluster.Cluster) {
-				idle := partitionsIdleAfter(t, servers, row.loss, row.lease)
-				t.Logf("all partitions work again after %v", idle.Round(100*time.Millisecond))
-				if idle > row.limit {
-					t.Errorf("partitions were idle for %v, want at most %v", idle, row.limit)
-				}
+				idle, election = partitionsIdleAfter(t, servers, row.loss, row.lease)
 			})
+			if election > maxElectionTime {
+				reportLongOutage(t)
+				return
+			}
+
+			t.Logf("all partitions work again after %v", idle.Round(100*time.Millisecond))
+			if idle > row.limit {
+				t.Errorf("partitions were idle for %v, want at most %v", idle, row.limit)
+			}
 		})
 	}
 }
 
-// partitionsIdleAfter returns how long it takes until the remaining members have all partitions.
-func partitionsIdleAfter(t *testing.T, servers *memcluster.Cluster, loss hostLoss, lease time.Duration) time.Duration {
+// partitionsIdleAfter returns how long it takes until the remaining members have all partitions,
+// and how much of that the servers need for their election.
+func partitionsIdleAfter(t *testing.T, servers *memcluster.Cluster, loss hostLoss, lease time.Duration) (idle, election time.Duration) {
 	var lostLinks []*memcluster.Link
 	var holders [partitions]atomic.Int32
 	var onSurvivors atomic.Int32
@@ -93,7 +101,7 @@ func partitionsIdleAfter(t *testing.T, servers *memcluster.Cluster, loss hostLos
 	for _, link := range lostLinks {
 		link.Cut()
 	}
-	replaceLeaders(t, servers, loss.endServer)
+	election = replaceLeaders(servers, loss.endServer)
 	natstest.Eventually(t, "the remaining members to have all partitions", func() bool { return onSurvivors.Load() == partitions })
-	return time.Since(lostAt)
+	return time.Since(lostAt), election
 }

@@ -2,7 +2,6 @@ package routine
 
 import (
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/natstest/memcluster"
@@ -58,8 +57,11 @@ func cutOffServer(cut cut, leader int) func(*system) {
 		s.timeline.failover = period{from: began, to: time.Now().Add(failoverTimeout)}
 		time.Sleep(splitTime)
 
+		healed := time.Now()
 		s.heal(began)
 		s.timeline.cutOff = s.timeline.fault
+		s.awaitOrderReplicas()
+		s.timeline.catchingUp = period{from: healed, to: time.Now()}
 		s.runAfterRecovery()
 	}
 }
@@ -118,38 +120,14 @@ func (s *system) heal(splitBegan time.Time) {
 	election := period{from: began.Add(-inFlightTime), to: time.Now()}
 	s.timeline.outages = append(s.timeline.outages, election)
 
-	for !s.hasRecoveredSince(election.to) {
-		if time.Since(began) > recoveryTimeout {
-			s.t.Errorf("%v after the split, not all members are back and all work has resumed", recoveryTimeout)
-			break
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
-	s.holdSteadyNames()
-	time.Sleep(2 * time.Second) // until the members that have returned have their partitions
-
+	s.awaitRecovery(began)
 	s.t.Logf("healing: the servers were ready after %v, and the members after %v", election.to.Sub(began), time.Since(began))
-	if election.to.Sub(began) > outlastedElectionTime {
+
+	s.timeline.fault = period{from: splitBegan, to: time.Now()}
+	switch {
+	case s.timeline.slowElection:
+		s.noteLongOutage(s.timeline.fault)
+	case election.to.Sub(began) > outlastedElectionTime:
 		s.noteLongOutage(period{from: election.from, to: time.Now()})
 	}
-	s.timeline.fault = period{from: splitBegan, to: time.Now()}
-}
-
-func (s *system) noteLongOutage(p period) {
-	s.timeline.longOutage = p
-	s.timeline.outages = append(s.timeline.outages, p)
-}
-
-// hasRecoveredSince reports whether each process has a lease and sees all others, and whether each
-// unit of work has advanced since t.
-func (s *system) hasRecoveredSince(t time.Time) bool {
-	all := s.processes()
-	isOut := func(p *process) bool { return p.node.LeaseLeft() == 0 || len(p.node.View().Members) < len(all) }
-	return !slices.ContainsFunc(all, isOut) && s.monitor.allSteppedSince(t)
-}
-
-// runAfterRecovery lets enough calls run to show that the split has left nothing broken.
-func (s *system) runAfterRecovery() {
-	s.slowdown.Store(3)
-	time.Sleep(3 * time.Second)
 }

@@ -38,6 +38,7 @@ const (
 
 	service       = "shop"
 	keyGroup      = "carts"
+	orderGroup    = "billing"
 	orderStream   = "ORDERS"
 	invoiceStream = "INVOICES"
 	// A caller leads this election and holds this lock throughout, for the others to read.
@@ -61,9 +62,11 @@ type system struct {
 	monitor workMonitor
 
 	// Only the test's goroutine uses these.
-	timeline   timeline
-	steadyTerm *election.Term
-	steadyLock *lock.Lock
+	timeline    timeline
+	steadyTerm  *election.Term
+	steadyLock  *lock.Lock
+	orders      *balance.Group      // observes the consumer group
+	orderOwners *balance.Partitions // just before the fault; nil without one
 
 	// slowdown multiplies the time between calls, for an event that takes long.
 	slowdown atomic.Int64
@@ -106,6 +109,9 @@ type replica struct {
 	stopWork   context.CancelFunc
 	work       sync.WaitGroup
 	handlers   sync.WaitGroup
+
+	// groupServer has the connection of its consumer group, until an event moves that.
+	groupServer int
 }
 
 func startSystem(t *testing.T, servers *memcluster.Cluster, network network, column column) *system {
@@ -135,6 +141,7 @@ func startSystem(t *testing.T, servers *memcluster.Cluster, network network, col
 		s.startCaller(host)
 	}
 	s.holdSteadyNames()
+	s.orders = natstest.Must(balance.Observe(t.Context(), s.callers[thirdHost].node, balance.Config{Group: orderGroup}))(t)
 
 	time.Sleep(3 * time.Second) // until the partitions are divided
 	servers.MoveLeaders(0)
@@ -254,8 +261,9 @@ func (s *system) startHandlers(r *replica) {
 	}))(t)
 
 	orders := natstest.Must(consume.Join(ctx, r.node, consume.Config{
-		Stream: orderStream, Group: "billing", KeyToken: 2,
+		Stream: orderStream, Group: orderGroup, KeyToken: 2,
 	}))(t)
+	r.groupServer = r.link.Server()
 	r.handlers.Go(func() {
 		orders.Handle(ctx, func(_ context.Context, m *consume.Message) error {
 			handleData(m.Data)

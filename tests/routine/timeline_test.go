@@ -51,6 +51,9 @@ type timeline struct {
 	outages []period
 	// longOutage is one of them that the lease need not outlast. It includes the recovery.
 	longOutage period
+	// slowElection is set if the election after the fault was too slow for the lease. The long
+	// outage then begins with the fault.
+	slowElection bool
 
 	// fault lasts from the loss of a host, or from a split, until everything has recovered.
 	fault period
@@ -60,6 +63,8 @@ type timeline struct {
 
 	// cutOff is when the processes of faultyHost have no way to the other hosts.
 	cutOff period
+	// catchingUp is when its server is back, but still lacks messages of the group's stream.
+	catchingUp period
 	// frozen is when they keep their leases, but may not have left their frozen server yet.
 	frozen period
 	// brokenLink is when those of faultyHost and peerHost have no way to each other.
@@ -77,6 +82,24 @@ func (tl *timeline) cutOffPeriod(host int) period {
 		return period{}
 	}
 	return tl.cutOff
+}
+
+// groupExcuses returns when a member of the consumer group may stand still, apart from outages.
+// That depends on the servers to which its node and its group were connected before the fault.
+func (tl *timeline) groupExcuses(nodeServer, groupServer int) (excused []period) {
+	if nodeServer == faultyHost || groupServer == faultyHost {
+		excused = append(excused, tl.reconnecting)
+	}
+	// The servers place a reader's consumer at random, and each one across a broken link costs
+	// 10 s. So no limit would always hold at the ends of that link.
+	if groupServer == faultyHost || groupServer == peerHost {
+		excused = append(excused, tl.brokenLink)
+	}
+	// A member that returns needs a new consumer, which can be placed on the server that is behind.
+	if nodeServer == faultyHost {
+		excused = append(excused, tl.catchingUp)
+	}
+	return excused
 }
 
 // mayLoseLease reports whether a process on host may be without its lease at t.
