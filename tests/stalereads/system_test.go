@@ -102,7 +102,7 @@ func (s *system) createObjects() {
 	natstest.Check(t, createGroup(ctx, s.worker, groupConfig("billing")))
 }
 
-// subjectIn returns the subject of a message for an absent process, in a stream of durable messages.
+// subjectIn returns the subject of a message for an absent process, in the given stream.
 func (s *system) subjectIn(stream string) string {
 	pattern := natstest.Stream(s.t, s.js, stream).CachedInfo().Config.Subjects[0]
 	return strings.Replace(pattern, "*.*", "absent.worker", 1)
