@@ -88,6 +88,7 @@ func commandCell(line string) lossCell {
 
 	return func(t *testing.T, size int) int {
 		process.Need(t, "setsid")
+		process.UseOneProcessor(t)
 		s := natstest.Start(t)
 		storeOrders(t, s, size)
 		pids, stdout, err := os.Pipe()
@@ -105,7 +106,7 @@ func commandCell(line string) lossCell {
 		for i := range size {
 			pids.SetReadDeadline(time.Now().Add(cmdtest.Patience))
 			natstest.Must(fmt.Fscanln(pids, &commands[i], &strays[i]))(t)
-			defer syscall.Wait4(strays[i], nil, syscall.WNOHANG, nil) // later scans would read a zombie
+			defer syscall.Wait4(strays[i], nil, syscall.WNOHANG, nil) // scans would read its zombie
 		}
 
 		// The commands' groups are killed without a scan, and each kill is logged.
