@@ -227,3 +227,32 @@ func TestLastRoundOfMaxReconnectsTriesEveryServer(t *testing.T) {
 		}
 	})
 }
+
+// Spare sockets count towards max_connections, so the first server that greets spares the others.
+func TestServerRaceOpensOneSocketOnALocalNetwork(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const lastAddr = "127.0.0.4:4222"
+		servers := serverList{listed: []string{aheadAddr, healthyAddr, lastAddr}}
+		network, c := connectToLostServer(t, s, servers, map[string]path{healthyAddr: nearPath, lastAddr: nearPath})
+
+		network.timeReconnect(t, c, serverFallsSilent)
+		time.Sleep(connectTimeout)
+
+		if got := len(network.opened()[1:]); got != 1 {
+			t.Errorf("the reconnect opened %d sockets, want 1", got)
+		}
+	})
+}
+
+// If the winner has left the pool meanwhile, nats.go dials another URL, and would send its login.
+func TestWinnerIsTakenOnlyForItsOwnTarget(t *testing.T) {
+	for target, want := range map[string]bool{healthyAddr: true, aheadAddr: false} {
+		race := &serverRace{winner: healthyAddr, won: make(chan attemptResult, 1), end: func() {}}
+		race.won <- attemptResult{address: healthyAddr}
+
+		if _, got := race.takeWinner(target); got != want {
+			t.Errorf("takeWinner(%s) with the winner %s = %t, want %t", target, healthyAddr, got, want)
+		}
+	}
+}
