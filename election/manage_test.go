@@ -85,11 +85,14 @@ func TestDeleteOfAFollowedJob(t *testing.T) {
 // Just after an outage, a running process has no lease, like one that has crashed.
 func TestDeleteWhileAUserHasNoLease(t *testing.T) {
 	natstest.Medium(t)
+	// This leader does not campaign again, so that the gap after its term is certain to be hit.
 	lead := func(ctx context.Context, e *election.Election) error {
-		return e.Lead(ctx, func(ctx context.Context, _ *election.Term) error {
-			<-ctx.Done()
-			return ctx.Err()
-		})
+		term, err := e.Campaign(ctx)
+		if err != nil {
+			return err
+		}
+		<-term.Context().Done()
+		return term.Resign(ctx)
 	}
 	follow := func(ctx context.Context, e *election.Election) error {
 		return e.Each(ctx, every(time.Hour), func(context.Context, *election.Term, time.Time) error { return nil })
@@ -99,16 +102,16 @@ func TestDeleteWhileAUserHasNoLease(t *testing.T) {
 		name    string
 		use     func(context.Context, *election.Election) error
 		returns bool
+		delay   time.Duration // of the admin, so that the claim is released before its next attempt
 		timeout time.Duration
 		want    error
 	}{
-		{name: "the leader returns", use: lead, returns: true, timeout: time.Minute, want: election.ErrInUse},
+		{name: "the leader returns", use: lead, returns: true, delay: 50 * time.Millisecond, timeout: time.Minute, want: election.ErrInUse},
 		{name: "the follower returns", use: follow, returns: true, timeout: time.Minute, want: election.ErrInUse},
 		{name: "the follower has crashed, and the deadline is short", use: follow, timeout: time.Second},
 	} {
 		natstest.RunBubble(t, tt.name, func(t *testing.T, s *natstest.Server) {
 			node, link := joinLink(t, s, "user")
-			link.Delay(50 * time.Millisecond) // so that the admin wins a race for the claim
 			used := electionWithGrace(t, node, 0)
 			ended := natstest.Go(func() error { return tt.use(t.Context(), used) })
 			t.Cleanup(func() { <-ended })
@@ -116,9 +119,11 @@ func TestDeleteWhileAUserHasNoLease(t *testing.T) {
 
 			link.Sever()
 			time.Sleep(ttl + time.Second)
-			admin := electionWithGrace(t, join(t, s, "admin", func(c *fabric.Config) { c.Guest = true }), 0)
+			adminNode, adminLink := joinLink(t, s, "admin", func(c *fabric.Config) { c.Guest = true })
+			adminLink.Delay(tt.delay)
+			admin := electionWithGrace(t, adminNode, 0)
 			if tt.returns {
-				time.AfterFunc(500*time.Millisecond, link.Heal)
+				time.AfterFunc(time.Second, link.Heal)
 			}
 
 			if err := admin.Delete(within(t, tt.timeout)); !errors.Is(err, tt.want) {
