@@ -17,12 +17,16 @@ import (
 // A lineRunner runs a command line in the fabric shop, and checks its exit code.
 type lineRunner func(wantCode int, line string, stdout io.Writer) (stderr string)
 
+// startSignalHandling starts the goroutines of os/signal, which must not start in a bubble.
+func startSignalHandling() {
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, os.Interrupt)
+	signal.Stop(signals)
+}
+
 // withCommandInFakeTime is natstest.Bubble for a test that runs the command in its own process.
 func withCommandInFakeTime(t *testing.T, test func(*testing.T, *natstest.Server, lineRunner)) {
-	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, os.Interrupt) // the goroutines of os/signal must not start in a bubble
-	signal.Stop(signals)
-
+	startSignalHandling()
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		root := func(a *cli.App) *cobra.Command {
 			a.NATS = []nats.Option{nats.InProcessServer(s.Provider())}
