@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/lock"
@@ -90,6 +92,15 @@ func TestLeaveEndsDrainThatWaitedForLoop(t *testing.T) {
 		want: fabric.DrainError{Err: fabric.ErrUnknownOutcome},
 	}, {
 		name: "the connection breaks after a Fast message, and stays down",
+		work: func(l *leavingNode) {
+			l.link.Cut()
+			l.send(1, "peer", fabric.Fast)
+			l.link.Kill()
+		},
+		want: fabric.DrainError{Err: fabric.ErrUnknownOutcome},
+	}, {
+		name: "the connection breaks after a Fast message, and may not reconnect",
+		tune: func(c *fabric.Config) { c.NATS = append(c.NATS, nats.NoReconnect()) },
 		work: func(l *leavingNode) {
 			l.link.Cut()
 			l.send(1, "peer", fabric.Fast)
