@@ -64,12 +64,13 @@ func TestAdviceAgainstAPair(t *testing.T) {
 				d.checkReplicas(t.Context(), &jetstream.StreamInfo{Config: jetstream.StreamConfig{Replicas: c.replicas}, Cluster: group})
 			}
 
-			var got string
+			var messages []string
 			for _, f := range d.Found {
 				if f.Check == "replicas" && f.label() == "advice" {
-					got += f.Message
+					messages = append(messages, f.Message)
 				}
 			}
+			got := strings.Join(messages, "; ")
 			if !strings.Contains(got, c.want) || c.want == "" && got != "" {
 				t.Errorf("the advice is %q, want %q", got, c.want)
 			}
