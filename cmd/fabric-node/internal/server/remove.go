@@ -28,6 +28,9 @@ because a removed name must never be used again. Start its replacement with a ne
 A server that still replies is refused, unless --force is given. If the name is lost, give
 the server's peer ID instead.
 
+A server that is restarting, or cut off from the one in -s, cannot reply, and so can be
+removed although it runs. So check on its host that it has stopped.
+
 A stream with one replica loses its messages with its server. So before you stop a healthy
 server, find such streams with nats stream find --replicas 1, and give them three replicas.
 
