@@ -146,10 +146,6 @@ func (c *lostReplyClient) Stream(ctx context.Context, name string) (jetstream.St
 	return st, err
 }
 
-func (c *lostReplyClient) DeleteStream(ctx context.Context, name string) error {
-	return c.reply(ctx, "delete", c.JetStream.DeleteStream(ctx, name))
-}
-
 func (c *lostReplyClient) CreateStream(ctx context.Context, cfg jetstream.StreamConfig) (jetstream.Stream, error) {
 	st, err := c.JetStream.CreateStream(ctx, cfg)
 	return st, c.reply(ctx, "create", err)
@@ -159,7 +155,7 @@ func (c *lostReplyClient) CreateStream(ctx context.Context, cfg jetstream.Stream
 // it has recreated the mailboxes.
 func TestRecreateCompletesDespiteALostReply(t *testing.T) {
 	natstest.Long(t)
-	for _, step := range []string{"close", "poll", "delete", "create"} {
+	for _, step := range []string{"close", "poll", "create"} {
 		t.Run(step, func(t *testing.T) {
 			withHighNumbers(t, func(t *testing.T, _ *memcluster.Cluster, store *Store) {
 				client := &lostReplyClient{JetStream: store.js, step: step}
@@ -177,4 +173,41 @@ func TestRecreateCompletesDespiteALostReply(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A slowDeleteClient is a server with a slow disk. It reports a stream as missing at once, but
+// removes its directory later, together with any stream that has been created there meanwhile.
+type slowDeleteClient struct {
+	jetstream.JetStream
+	finished chan struct{}
+}
+
+func (c slowDeleteClient) DeleteStream(ctx context.Context, name string) error {
+	err := c.JetStream.DeleteStream(ctx, name)
+	time.AfterFunc(2*requestTimeout, func() {
+		defer close(c.finished)
+		_ = c.JetStream.DeleteStream(context.WithoutCancel(ctx), name) // there should be none
+	})
+
+	select {
+	case <-c.finished:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func TestRecreateWaitsForASlowDeletion(t *testing.T) {
+	natstest.Long(t)
+	withHighNumbers(t, func(t *testing.T, _ *memcluster.Cluster, store *Store) {
+		client := slowDeleteClient{JetStream: store.js, finished: make(chan struct{})}
+		store.js = client
+
+		natstest.Check(t, recreateWithin(t, store, time.Minute))
+		<-client.finished
+
+		if _, err := store.js.Publish(natstest.Within(t, time.Minute), "m.b.a", nil); err != nil {
+			t.Errorf("Publish = %v, want the new stream to work", err)
+		}
+	})
 }
