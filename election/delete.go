@@ -24,7 +24,7 @@ import (
 // that a leader is using. If the last leader crashed and no member has noticed, Delete first waits out that leader's
 // lease, which is [JobLease] for most jobs. For a follower of the schedule that crashed unnoticed,
 // it waits up to 9 s, or half of the time to its deadline, because a running one looks the same
-// just after an outage.
+// just after an outage. Consecutive calls on one node wait only once for each process.
 //
 // Stop the candidates first. Between two terms, as after an outage, an election has no leader for a
 // moment, and Delete then succeeds.
@@ -59,7 +59,7 @@ func (e *Election) tryDelete(ctx context.Context) (deleted bool, err error) {
 		if claim.Held() { // this call deletes nothing
 			return false, nil
 		}
-		return electionrecord.IsFollowed(ctx, session.Bucket(), e.cfg.Name)
+		return electionrecord.IsFollowed(ctx, session, e.cfg.Name)
 	}
 	names, err := session.ForgetExcept(ctx, e.key, anyAge, false, keep)
 	heldByOther := found.Held() && found.PID != session.PID()
