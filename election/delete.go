@@ -24,8 +24,8 @@ import (
 // that a leader is using. If the last leader crashed and no member has noticed, Delete first waits out that leader's
 // lease, which is [JobLease] for most jobs. For a follower of the schedule that crashed unnoticed,
 // it waits up to 9 s, or half of the time to its deadline, because a running one looks the same
-// just after an outage. Consecutive calls on one node wait only once for each process, so a short
-// deadline of one call also shortens the wait of the others.
+// just after an outage. Consecutive calls on one node share that wait among processes with equal
+// leases, so a short deadline of one call also shortens the wait of the others.
 //
 // Stop the candidates first. Between two terms, as after an outage, an election has no leader for a
 // moment, and Delete then succeeds.

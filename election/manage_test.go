@@ -133,35 +133,51 @@ func TestDeleteWhileAUserHasNoLease(t *testing.T) {
 	}
 }
 
-// The wait for a follower that has crashed must not be repeated for each of its jobs.
-func TestDeleteManyJobsOfACrashedFollower(t *testing.T) {
+// The wait for followers that have crashed must not be repeated for each job, or for each host.
+func TestDeleteManyJobsOfCrashedFollowers(t *testing.T) {
 	natstest.Medium(t)
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		const jobs = 20
-		job := func(node *fabric.Node, i int) *election.Election {
-			return elect(t, node, election.Config{Name: fmt.Sprint("job-", i)})
-		}
-		run := func(context.Context, *election.Term, time.Time) error { return nil }
+	const jobs = 20
+	run := func(context.Context, *election.Term, time.Time) error { return nil }
 
-		node, link := joinLink(t, s, "host")
-		for i := range jobs {
-			e := job(node, i)
-			ended := natstest.Go(func() error { return e.Each(t.Context(), every(time.Hour), run) })
-			t.Cleanup(func() { <-ended })
-		}
-		time.Sleep(2 * time.Second)
-		link.Sever()
-		time.Sleep(ttl + time.Second)
-
-		admin, adminLink := joinLink(t, s, "admin", func(c *fabric.Config) { c.Guest = true })
-		adminLink.Delay(time.Millisecond)
-		ctx := within(t, 10*time.Second)
-		for i := range jobs {
-			if err := job(admin, i).Delete(ctx); err != nil {
-				t.Fatalf("Delete of job %d = %v, want nil", i, err)
+	for _, tt := range []struct {
+		name  string
+		hosts int
+	}{
+		{name: "one host has all jobs", hosts: 1},
+		{name: "each job has its own host", hosts: jobs},
+	} {
+		natstest.RunBubble(t, tt.name, func(t *testing.T, s *natstest.Server) {
+			job := func(node *fabric.Node, i int) *election.Election {
+				return elect(t, node, election.Config{Name: fmt.Sprint("job-", i)})
 			}
-		}
-	})
+
+			nodes := make([]*fabric.Node, tt.hosts)
+			links := make([]*natstest.Link, tt.hosts)
+			for i := range tt.hosts {
+				nodes[i], links[i] = joinLink(t, s, fmt.Sprint("host-", i))
+			}
+			for i := range jobs {
+				e := job(nodes[i%tt.hosts], i)
+				ended := natstest.Go(func() error { return e.Each(t.Context(), every(time.Hour), run) })
+				t.Cleanup(func() { <-ended })
+			}
+			time.Sleep(2 * time.Second)
+
+			for _, link := range links {
+				link.Sever()
+			}
+			time.Sleep(ttl + time.Second)
+
+			admin, adminLink := joinLink(t, s, "admin", func(c *fabric.Config) { c.Guest = true })
+			adminLink.Delay(time.Millisecond)
+			ctx := within(t, 10*time.Second)
+			for i := range jobs {
+				if err := job(admin, i).Delete(ctx); err != nil {
+					t.Fatalf("Delete of job %d = %v, want nil", i, err)
+				}
+			}
+		})
+	}
 }
 
 // A canceled run is not resumed by another host, and the job runs again at its next time.

@@ -9,36 +9,37 @@ import (
 	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
-// renewalWaits are one node's waits for followers to renew their leases. A crashed process may
-// have followed hundreds of jobs, and a clean-up must not wait again for each of them.
+// renewalWaits are one node's waits for followers to renew their leases. A clean-up may delete
+// hundreds of jobs of as many crashed processes, and must not wait again for each of them. An
+// outage ends for all processes at once, so those with the same recovery time share a wait.
 type renewalWaits struct {
-	mu    sync.Mutex
-	byInc map[uint64]renewalWait
+	mu             sync.Mutex
+	byRecoveryTime map[time.Duration]renewalWait
 }
 
 type renewalWait struct {
 	end time.Time
-	// expires is soon after the last use, because the process may return and meet another outage.
+	// expires is soon after the last use, because another outage may follow.
 	expires time.Time
 }
 
 func renewalWaitsOf(session *lease.Session) *renewalWaits {
 	waits, _ := session.Shared("electionrecord.renewalWaits", func() (any, error) { // cannot fail
-		return &renewalWaits{byInc: map[uint64]renewalWait{}}, nil
+		return &renewalWaits{byRecoveryTime: map[time.Duration]renewalWait{}}, nil
 	})
 	return waits.(*renewalWaits)
 }
 
-// remaining returns how long to wait for f, which has just been found without a lease. That is at
-// most half of the time to the deadline of ctx.
-func (r *renewalWaits) remaining(ctx context.Context, f Follower) time.Duration {
+// remaining returns how long to wait for a follower that has just been found without a lease. That
+// is at most half of the time to the deadline of ctx.
+func (r *renewalWaits) remaining(ctx context.Context, recoveryTime time.Duration) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
-	maps.DeleteFunc(r.byInc, func(_ uint64, w renewalWait) bool { return now.After(w.expires) })
+	maps.DeleteFunc(r.byRecoveryTime, func(_ time.Duration, w renewalWait) bool { return now.After(w.expires) })
 
-	wait := f.recoveryTime
-	if begun, ok := r.byInc[f.Inc]; ok {
+	wait := recoveryTime
+	if begun, ok := r.byRecoveryTime[recoveryTime]; ok {
 		wait = max(begun.end.Sub(now), 0)
 	}
 	if deadline, ok := ctx.Deadline(); ok {
@@ -46,6 +47,6 @@ func (r *renewalWaits) remaining(ctx context.Context, f Follower) time.Duration 
 	}
 
 	end := now.Add(wait)
-	r.byInc[f.Inc] = renewalWait{end: end, expires: end.Add(f.recoveryTime)}
+	r.byRecoveryTime[recoveryTime] = renewalWait{end: end, expires: end.Add(recoveryTime)}
 	return wait
 }

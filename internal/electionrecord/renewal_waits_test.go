@@ -8,22 +8,21 @@ import (
 
 func TestRenewalWaitIsSharedUntilItExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		waits := renewalWaits{byInc: map[uint64]renewalWait{}}
+		const usual, long = 3 * time.Second, 9 * time.Second
+		waits := renewalWaits{byRecoveryTime: map[time.Duration]renewalWait{}}
 		for _, step := range []struct {
-			name        string
-			inc         uint64
-			after, want time.Duration
+			name                      string
+			recoveryTime, after, want time.Duration
 		}{
-			{name: "the first job", inc: 1, want: 3 * time.Second},
-			{name: "a job during the wait", inc: 1, after: time.Second, want: 2 * time.Second},
-			{name: "a job after the wait", inc: 1, after: 4 * time.Second},
-			{name: "the clean-up continues", inc: 1, after: 2 * time.Second},
-			{name: "another process", inc: 2, want: 3 * time.Second},
-			{name: "a later outage", inc: 1, after: 4 * time.Second, want: 3 * time.Second},
+			{name: "the first job", recoveryTime: usual, want: usual},
+			{name: "a job during the wait", recoveryTime: usual, after: time.Second, want: 2 * time.Second},
+			{name: "a job after the wait", recoveryTime: usual, after: 4 * time.Second},
+			{name: "the clean-up continues", recoveryTime: usual, after: 2 * time.Second},
+			{name: "a process with a longer lease", recoveryTime: long, want: long},
+			{name: "a later outage", recoveryTime: usual, after: 4 * time.Second, want: usual},
 		} {
 			time.Sleep(step.after)
-			f := Follower{FollowerRecord: FollowerRecord{Inc: step.inc}, recoveryTime: 3 * time.Second}
-			if got := waits.remaining(t.Context(), f); got != step.want {
+			if got := waits.remaining(t.Context(), step.recoveryTime); got != step.want {
 				t.Errorf("%s: the wait is %v, want %v", step.name, got, step.want)
 			}
 		}
