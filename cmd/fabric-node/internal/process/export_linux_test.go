@@ -16,7 +16,7 @@ var (
 func UseOneProcessor(t *testing.T) {
 	processors := runtime.GOMAXPROCS(1)
 	turns := sharedScans.turns
-	sharedScans.turns = make(chan struct{}, 1)
+	sharedScans.turns = newTurns()
 	t.Cleanup(func() {
 		sharedScans.turns = turns
 		runtime.GOMAXPROCS(processors)
