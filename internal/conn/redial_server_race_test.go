@@ -245,6 +245,101 @@ func TestServerRaceOpensOneSocketOnALocalNetwork(t *testing.T) {
 	})
 }
 
+// A socket that waited for its greeting would use up one of the server's max_connections.
+func TestLateSpareSocketIsClosedAtOnce(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const lastAddr = "127.0.0.4:4222"
+		servers := serverList{listed: []string{aheadAddr, healthyAddr, lastAddr}}
+		network, c := connectToLostServer(t, s, servers, map[string]path{
+			healthyAddr: {dial: 30 * time.Millisecond},
+			lastAddr:    {dial: 100 * time.Millisecond, greeting: time.Second},
+		})
+
+		network.timeReconnect(t, c, serverFallsSilent)
+		time.Sleep(200 * time.Millisecond)
+
+		sockets := network.opened()
+		if last := sockets[len(sockets)-1]; last.address != lastAddr || !last.closed {
+			t.Errorf("the last socket leads to %s and is closed: %t; want a closed one to %s", last.address, last.closed, lastAddr)
+		}
+	})
+}
+
+// The attempt that has lost a race times out after the reconnect. If that counted for the next
+// break, its first round would skip every address that the client has not used yet.
+func TestOvertakenAttemptDefersNoLaterOne(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const unusedAddr = "127.0.0.4:4222"
+		paths := map[string]path{healthyAddr: nearPath, unusedAddr: nearPath}
+		network, c := connectToLostServer(t, s, aheadListed, paths)
+		network.timeReconnect(t, c, serverFallsSilent)
+		time.Sleep(2 * connectTimeout)
+		natstest.Check(t, c.NC.SetServerPool([]string{healthyAddr, unusedAddr}))
+
+		network.timeReconnect(t, c, clientLeaves)
+
+		if got := network.current().address; got != unusedAddr {
+			t.Errorf("reconnected to %s, want %s", got, unusedAddr)
+		}
+	})
+}
+
+// The last round of MaxReconnects turns the race off, which must not last.
+func TestServerRaceReturnsAfterALastRound(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		network, c := connectToLostServer(t, s, aheadListed, nil, nats.MaxReconnects(1))
+		refuseFor := func(outage time.Duration) {
+			end := time.Now().Add(outage)
+			network.pathTo = func(address string) path {
+				if address == lostAddr && !time.Now().Before(end) {
+					return nearPath
+				}
+				return refusingPath
+			}
+			network.timeReconnect(t, c, serverCloses)
+			time.Sleep(2 * connectTimeout)
+		}
+		refuseFor(nats.DefaultReconnectWait + nats.DefaultReconnectJitter)
+		refuseFor(100 * time.Millisecond)
+
+		network.pathTo = func(address string) path {
+			if address == healthyAddr {
+				return nearPath
+			}
+			return silentPath
+		}
+		natstest.Check(t, c.NC.SetServerPool(urlsOf(aheadListed.listed)))
+		const limit = 170 * time.Millisecond
+		if took := network.timeReconnect(t, c, serverCloses); took > limit {
+			t.Errorf("reconnected after %v, want at most %v", took, limit)
+		}
+	})
+}
+
+func TestCloseEndsTheServerRace(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		paths := map[string]path{lostAddr: refusingPath, aheadAddr: refusingPath, healthyAddr: refusingPath}
+		network, c := connectToLostServer(t, s, aheadListed, paths)
+		c.Owned = true
+		network.current().link.Kill()
+		time.Sleep(minServerRaceDelay / 3)
+
+		c.Close()
+
+		network.mu.Lock()
+		network.pathTo = func(address string) path {
+			t.Errorf("dialed %s after Close", address)
+			return refusingPath
+		}
+		network.mu.Unlock()
+		time.Sleep(connectTimeout)
+	})
+}
+
 // If the winner has left the pool meanwhile, nats.go dials another URL, and would send its login.
 func TestWinnerIsTakenOnlyForItsOwnTarget(t *testing.T) {
 	for target, want := range map[string]bool{healthyAddr: true, aheadAddr: false} {
