@@ -25,7 +25,8 @@ import (
 // lease, which is [JobLease] for most jobs. For a follower of the schedule that crashed unnoticed,
 // it waits up to 9 s, or half of the time to its deadline, because a running one looks the same
 // just after an outage. Consecutive calls on one node share that wait among processes with equal
-// leases, so a short deadline of one call also shortens the wait of the others.
+// leases. So a short deadline of one call also shortens the wait of the others, and a process that
+// loses its lease during the series gets no wait of its own, and can lose its job.
 //
 // Stop the candidates first. Between two terms, as after an outage, an election has no leader for a
 // moment, and Delete then succeeds.

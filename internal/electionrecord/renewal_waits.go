@@ -10,8 +10,9 @@ import (
 )
 
 // renewalWaits are one node's waits for followers to renew their leases. A clean-up may delete
-// hundreds of jobs of as many crashed processes, and must not wait again for each of them. An
-// outage ends for all processes at once, so those with the same recovery time share a wait.
+// hundreds of jobs of as many crashed processes, and must not wait again for each of them. So all
+// with the same recovery time share a wait. That covers an outage that has ended before the
+// clean-up, but not a process that loses its lease during it.
 type renewalWaits struct {
 	mu             sync.Mutex
 	byRecoveryTime map[time.Duration]renewalWait
