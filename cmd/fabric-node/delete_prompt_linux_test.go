@@ -11,6 +11,7 @@ import (
 
 // A question may stay open for any time, so what was unused before it may be in use when the answer comes.
 func TestDeletionChecksAgainAfterItsQuestion(t *testing.T) {
+	natstest.Medium(t)
 	t.Parallel()
 	for _, tt := range []struct {
 		name, line string
