@@ -12,6 +12,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/memcluster"
 	"github.com/natsfabric/natsfabric/internal/pause"
@@ -122,6 +124,7 @@ type result struct {
 	linkTime          time.Duration // what the link has needed for its bytes
 	bytes             float64       // for each useful one
 	member, bystander leaseRecord
+	mailLeader        int // the server that leads the stream of durable messages at the end
 }
 
 func (r result) String() string {
@@ -152,6 +155,7 @@ func (s *system) measure(prepare workload, limit func(*system) byteCounter) (r r
 	watchers.Wait()
 	r.linkTime = time.Duration(carried()) * time.Second / rate
 	r.bytes = float64(carried()) / float64(work.usefulBytes)
+	r.mailLeader = s.servers.LeaderOf(names.MailStreams(kv.Name(fabricName, fabric.DefaultEnv))[0])
 	return r
 }
 

@@ -34,6 +34,9 @@ type cell struct {
 	// maxBytes is how many bytes may cross the busiest direction of the link for each useful one.
 	maxBytes          float64
 	member, bystander leaseRule
+	// mayCauseElection is set if the work delays Raft's heartbeats so long that the member's server
+	// can become the leader of the mail. The rest of the work then no longer needs the link.
+	mayCauseElection bool
 	// inGate is set for the sample that a plain .ci/run runs.
 	inGate bool
 }
@@ -89,13 +92,15 @@ var rows = []row{
 		memberLink: cell{maxBytes: 1.1, member: keeps, bystander: keeps},
 		routes:     cell{maxBytes: 1.1, member: keeps, bystander: keeps},
 	},
-	// A backup gets durable messages in Base64, which adds a third.
+	// A backup gets durable messages in Base64, which adds a third. Its replies share a route with
+	// Raft's heartbeats, and can make a follower wait just over 4 s for one. The timeout of an
+	// election is random, from 4 to 9 s, so a few runs in a hundred have an election.
 	{
 		name:       "backup",
 		workload:   backupOfMail,
 		lease:      defaultLease,
 		memberLink: cell{maxBytes: 1.6, member: keeps, bystander: keeps, inGate: true},
-		routes:     cell{maxBytes: 1.6, member: keeps, bystander: keeps, inGate: true},
+		routes:     cell{maxBytes: 1.6, member: keeps, bystander: keeps, mayCauseElection: true, inGate: true},
 	},
 }
 
@@ -146,18 +151,22 @@ func (want cell) check(t *testing.T, got result) {
 	if got.bytes > want.maxBytes {
 		t.Errorf("%.2f bytes crossed the link for each useful one, want at most %v", got.bytes, want.maxBytes)
 	}
-	if got.bytes < 1 { // the work has bypassed the link, so the cell proves nothing
-		t.Errorf("%.2f bytes crossed the link for each useful one, want at least 1", got.bytes)
-	}
-
-	if limit := maxSlowdown * got.linkTime; got.took > limit {
-		t.Errorf("the work took %v, want at most %v", got.took, limit)
-	}
 
 	if want.member == keeps && got.member.without > 0 {
 		t.Errorf("the member was without a lease for %v, want 0s", got.member.without)
 	}
 	if want.bystander == keeps && got.bystander.without > 0 {
 		t.Errorf("the bystander was without a lease for %v, want 0s", got.bystander.without)
+	}
+
+	if want.mayCauseElection && got.mailLeader == memberServer {
+		t.Log("the member's server has become the leader, so only a part of the work crossed the link")
+		return
+	}
+	if got.bytes < 1 { // the work has bypassed the link, so the cell proves nothing
+		t.Errorf("%.2f bytes crossed the link for each useful one, want at least 1", got.bytes)
+	}
+	if limit := maxSlowdown * got.linkTime; got.took > limit {
+		t.Errorf("the work took %v, want at most %v", got.took, limit)
 	}
 }
