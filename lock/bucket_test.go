@@ -1,7 +1,6 @@
 package lock_test
 
 import (
-	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -105,8 +104,9 @@ func TestPrintedPermissionsCoverLocks(t *testing.T) {
 
 	held, waiter := a.acquire(t, "x"), b.enqueue(t, "x")
 	natstest.Eventually(t, "the observer to see the waiter", func() bool { return natstest.Must(lock.List(t.Context(), observer, 1))(t).Waiting == 1 })
-	context.AfterFunc(held.Context(), func() { release(t, held) })
+	released := afterRevoke(held, func() { release(t, held) })
 	natstest.Must(lock.Revoke(natstest.Within(t, time.Minute), b.node, "x"))(t)
+	natstest.Await(t, "the release", released)
 	held = successor(t, held, time.Minute, waiter)
 	if len(s.Violations()) > 0 {
 		t.Error("the server has denied something")

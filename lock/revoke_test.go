@@ -26,6 +26,17 @@ func revoke(t *testing.T, node *fabric.Node, timeout time.Duration) <-chan error
 	return natstest.Go(func() error { _, err := lock.Revoke(ctx, node, "x"); return err })
 }
 
+// afterRevoke is [context.AfterFunc] for the lock's context, and closes the channel when f has
+// returned. Revoke can see a release before Release returns, so a test must wait for both.
+func afterRevoke(held *lock.Lock, f func()) <-chan struct{} {
+	done := make(chan struct{})
+	context.AfterFunc(held.Context(), func() {
+		defer close(done)
+		f()
+	})
+	return done
+}
+
 func wantRevokeError(t *testing.T, err error, pid fabric.PID, reason lock.RevokeFailure) {
 	t.Helper()
 	if e, ok := errors.AsType[*lock.RevokeError](err); !ok || e.Holder.PID != pid || e.Reason != reason || e.Holder.Host == "" {
@@ -78,11 +89,15 @@ func TestRevokeLetsDoFinish(t *testing.T) {
 func TestRevokeAsksAllHoldersOfASemaphore(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := join(t, s, "a", lock.Config{Limit: 3}), join(t, s, "b", lock.Config{Limit: 3})
+		var releases []<-chan struct{}
 		for _, held := range []*lock.Lock{a.acquire(t, "x"), b.acquire(t, "x"), b.acquire(t, "x")} {
-			context.AfterFunc(held.Context(), func() { release(t, held) })
+			releases = append(releases, afterRevoke(held, func() { release(t, held) }))
 		}
 		if holders, err := lock.Revoke(natstest.Within(t, time.Second), a.node, "x"); err != nil || len(holders) != 3 {
 			t.Errorf("Revoke = %+v, %v, want three holders", holders, err)
+		}
+		for _, released := range releases {
+			natstest.Await(t, "the release", released)
 		}
 	})
 }
@@ -119,12 +134,13 @@ func TestRevokeOutlastsAnOutage(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, ops := join(t, s, "a", mutex, leaseOf(time.Minute)), operator(t, s)
 		held := a.acquire(t, "x")
-		context.AfterFunc(held.Context(), func() { time.Sleep(time.Second); s.Stop(); time.Sleep(ttl); s.Start(); release(t, held) })
+		released := afterRevoke(held, func() { time.Sleep(time.Second); s.Stop(); time.Sleep(ttl); s.Start(); release(t, held) })
 		s.Stop()
 		revoked := revoke(t, ops, time.Minute)
 		time.Sleep(ttl)
 		s.Start()
 		natstest.Check(t, <-revoked)
+		natstest.Await(t, "the release", released)
 		if cause := context.Cause(held.Context()); !errors.Is(cause, lock.ErrRevoked) {
 			t.Errorf("the cause is %v, want ErrRevoked", cause)
 		}
