@@ -33,7 +33,7 @@ func (f *Fabric) checkOverload(bucket *jetstream.StreamInfo) {
 
 	f.overloaded = true
 	p := Problem{Severity: Critical, PID: allMembers}
-	p.Fix = "if this lasts, stop some members, then use longer leases (--ttl), a faster disk or three servers"
+	p.Fix = "if this lasts, stop some members, then use longer leases (--ttl), a faster disk or three servers; " + membersCPUFix
 	f.addProblem(CodeLeasesExpired, p, f.command("doctor"),
 		"%d members have no lease: NATS is overloaded, and answers their renewals too late", waiting)
 }

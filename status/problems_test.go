@@ -1,11 +1,15 @@
 package status
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
 // Members that failed are told of one by one, with their host, or as one problem if they are many. A host
@@ -68,5 +72,68 @@ func TestProblemOfFullDeadLetters(t *testing.T) {
 		if f.findProblems(); len(f.Problems) == 1 != (full > deadLetterWarningFill) {
 			t.Errorf("%v of the room is taken: %v", full, f.Problems)
 		}
+	}
+}
+
+// A member that is short of CPU cannot be told from one with a slow server, a full link or a
+// message that crashes it. So each problem that it can cause must name the CPU.
+func TestProblemsOfABusyMemberNameTheCPU(t *testing.T) {
+	now := time.Now()
+	withoutLease := func(trouble kv.Trouble) []Departure {
+		return []Departure{{PID: "a", Failed: true, Time: now, Connected: true, listed: true, trouble: trouble}}
+	}
+	member := func(left int64, trouble kv.Trouble) Member {
+		m := Member{PID: "a", Vitals: &Vitals{trouble: trouble}}
+		m.Vitals.Lease, m.Vitals.Left = 5000, left
+		return m
+	}
+	for name, tt := range map[string]struct {
+		find func(f *Fabric)
+		code Code
+	}{
+		"it renews late": {
+			func(f *Fabric) { f.checkMember(new(member(1000, kv.NoTrouble))) }, CodeLeaseRenewLate,
+		},
+		"it does not reply": {
+			func(f *Fabric) { f.Gone = withoutLease(kv.NoTrouble); f.checkDepartures(false) }, CodeMemberHung,
+		},
+		"its renewals get no reply, and it is the coordinator": {
+			func(f *Fabric) { f.Gone = withoutLease(kv.Unanswered); f.checkStall() }, CodeNATSWritesHang,
+		},
+		"no member replies": {
+			func(f *Fabric) {
+				f.Gone = slices.Repeat(withoutLease(kv.NoTrouble), 2)
+				f.checkDepartures(false)
+			}, CodeLeasesExpired,
+		},
+		"the renewals of many members get no reply": {
+			func(f *Fabric) {
+				f.Members = slices.Repeat([]Member{member(0, kv.Unanswered)}, minOverloadedMembers)
+				f.checkOverload(&jetstream.StreamInfo{})
+			}, CodeLeasesExpired,
+		},
+		"its losses count as crashes": {
+			func(f *Fabric) {
+				f.checkStuckKeys(&Stream{Name: "S", Group: "g", Stuck: []Stuck{{Crashes: 2}}}, func(Stuck) bool { return true })
+			}, CodeConsumerStuck,
+		},
+		"its group falls behind": {
+			func(f *Fabric) {
+				f.checkActiveStream(&Stream{Name: "S", Group: "g", Members: 1, Behind: 1, Oldest: now.Add(-time.Hour)})
+			}, CodeConsumerLagging,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := &Fabric{Cluster: "c", Env: fabric.DefaultEnv, Time: now}
+			tt.find(f)
+
+			i := slices.IndexFunc(f.Problems, func(p Problem) bool { return p.Code == tt.code })
+			if i < 0 {
+				t.Fatalf("got the problems %+v, want %s", f.Problems, tt.code)
+			}
+			if got, want := f.Problems[i].Fix, "short of CPU"; !strings.Contains(got, want) {
+				t.Errorf("got the advice %q, want it to contain %q", got, want)
+			}
+		})
 	}
 }

@@ -43,6 +43,8 @@ func (e *lapseError) Error() string {
 	}
 	if e.renewErr != nil {
 		text += ": " + e.renewErr.Error()
+	} else if e.clockStep == 0 {
+		text += ": the renewal is late, perhaps because this process was paused or is short of CPU"
 	}
 	return text
 }

@@ -35,3 +35,19 @@ func TestLapseNamesAStepOfTheClock(t *testing.T) {
 		})
 	}
 }
+
+func TestLapseNamesTheCPUUnlessItKnowsAnotherCause(t *testing.T) {
+	for name, tt := range map[string]struct {
+		cause lapseError
+		want  bool
+	}{
+		"no attempt has failed yet": {want: true},
+		"a reply is overdue":        {cause: lapseError{renewErr: errNoReplyYet}, want: true},
+		"the server has refused":    {cause: lapseError{renewErr: errors.New("refused")}},
+		"the clock has stepped":     {cause: lapseError{clockStep: time.Minute}},
+	} {
+		if got := strings.Contains(tt.cause.Error(), "short of CPU"); got != tt.want {
+			t.Errorf("%s: %q names the CPU: got %v, want %v", name, tt.cause.Error(), got, tt.want)
+		}
+	}
+}
