@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -48,6 +49,104 @@ func TestHandleByKeyKeepsTheOrderOfEachKey(t *testing.T) {
 			if len(ids) != 20 || !slices.IsSorted(ids) {
 				t.Errorf("%s: handled %v, want 20 in order", key, ids)
 			}
+		}
+	})
+}
+
+// Quick handlers make the workers compete for the inbox, which must not reorder a key's messages.
+func TestHandleByKeyKeepsTheOrderOfABurst(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const keys, messages = 5, 2000
+		b := join(t, s, "b")
+		var got [keys][]uint64 // unguarded, because each key has one handler at a time
+		key := func(m *fabric.Message) string {
+			if m.ID%3 == 0 {
+				runtime.Gosched() // another worker must not take the next messages meanwhile
+			}
+			return fmt.Sprint(m.ID % keys)
+		}
+		go b.HandleByKey(t.Context(), 8, key, func(_ context.Context, m *fabric.Message) ([]byte, error) {
+			got[m.ID%keys] = append(got[m.ID%keys], m.ID)
+			return nil, nil
+		})
+
+		for id := range uint64(messages) {
+			mustSendMsg(t, t.Context(), b, &fabric.Message{To: "b", ID: id + 1})
+		}
+		time.Sleep(time.Second)
+		synctest.Wait()
+
+		for key, ids := range got {
+			if len(ids) != messages/keys {
+				t.Errorf("key %d: handled %d messages, want %d", key, len(ids), messages/keys)
+			}
+			if !slices.IsSorted(ids) {
+				t.Errorf("key %d: handled %v, want ascending IDs", key, ids)
+			}
+		}
+	})
+}
+
+// A worker that begins a slow call must wake another, however many quick ones it has made before.
+func TestHandleByKeyLeavesNoMessageWaitingWhileAWorkerIsFree(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const workers = 4
+		b := join(t, s, "b")
+		var started atomic.Int32
+		go b.HandleByKey(t.Context(), workers, keyIsType, func(_ context.Context, m *fabric.Message) ([]byte, error) {
+			if m.Type != "quick" {
+				started.Add(1)
+				time.Sleep(100 * time.Millisecond)
+			}
+			return nil, nil
+		})
+
+		for quick := range 10 {
+			started.Store(0)
+			for key := range workers {
+				for range quick {
+					mustSendMsg(t, t.Context(), b, &fabric.Message{To: "b", Type: "quick"})
+				}
+				mustSendMsg(t, t.Context(), b, &fabric.Message{To: "b", Type: fmt.Sprint("slow", key)})
+			}
+
+			time.Sleep(50 * time.Millisecond)
+			if got := started.Load(); got != workers {
+				t.Fatalf("with %d quick messages before each, %d slow calls run, want %d", quick, got, workers)
+			}
+			time.Sleep(100 * time.Millisecond) // all workers become free
+		}
+	})
+}
+
+// A change of the worker for each message would cost more than a quick handler, and would space the
+// replies too far apart to be batched.
+func TestHandleByKeyLetsARunningWorkerContinue(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // on a second processor, a woken worker competes
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const messages = 1000
+		b := join(t, s, "b")
+		var mu sync.Mutex               // guards handledBy
+		var handledBy []context.Context // each worker has a context of its own
+		go b.HandleByKey(t.Context(), 8, keyIsType, func(ctx context.Context, _ *fabric.Message) ([]byte, error) {
+			mu.Lock()
+			defer mu.Unlock()
+			handledBy = append(handledBy, ctx)
+			return nil, nil
+		})
+		synctest.Wait()
+
+		for key := range messages {
+			mustSendMsg(t, t.Context(), b, &fabric.Message{To: "b", Type: fmt.Sprint("k", key)})
+		}
+		time.Sleep(time.Second)
+		synctest.Wait()
+
+		if got := len(handledBy); got != messages {
+			t.Fatalf("handled %d messages, want %d", got, messages)
+		}
+		if got, limit := len(slices.Compact(handledBy))-1, messages/4; got > limit {
+			t.Errorf("the worker changed %d times in %d messages, want at most %d", got, messages, limit)
 		}
 	})
 }
