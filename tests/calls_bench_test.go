@@ -58,14 +58,8 @@ func BenchmarkCalls(b *testing.B) {
 			return err
 		})
 	})
-	run("group-request", func(c *callBench) {
-		natstest.Must(balance.Join(c.ctx, c.receiver, balance.Config{Group: "carts", Partitions: 64, OnRequest: c.echo}))(c.b)
-		group := natstest.Must(balance.Observe(c.ctx, c.sender, balance.Config{Group: "carts"}))(c.b)
-		c.compareRequests("", func(key string) error {
-			_, err := group.Request(c.ctx, key, c.data)
-			return err
-		})
-	})
+	run("group-request", func(c *callBench) { c.compareGroupRequests(balance.Default) })
+	run("group-request-strict", func(c *callBench) { c.compareGroupRequests(balance.StrictIndex) })
 }
 
 const (
@@ -165,6 +159,21 @@ func (c *callBench) compareRequests(queueGroup string, request func(key string) 
 	natstest.Flush(c.b, c.plainReceiver)
 
 	compareRounds(c.b, func() { c.sendRequests(plain) }, func() { c.sendRequests(request) })
+}
+
+// compareGroupRequests compares plain requests with those to a group whose only member is the receiver.
+func (c *callBench) compareGroupRequests(mode balance.Mode) {
+	cfg := balance.Config{
+		Group: "carts", Partitions: 64, Mode: mode, OnRequest: c.echo,
+		OnRevoke: func(context.Context, []int) {}, // a strict mode requires it
+	}
+	natstest.Must(balance.Join(c.ctx, c.receiver, cfg))(c.b)
+	group := natstest.Must(balance.Observe(c.ctx, c.sender, balance.Config{Group: "carts"}))(c.b)
+
+	c.compareRequests("", func(key string) error {
+		_, err := group.Request(c.ctx, key, c.data)
+		return err
+	})
 }
 
 // sendRequests makes one round of concurrent requests, each with a key of its own.
