@@ -1,8 +1,11 @@
 package conn
 
 import (
+	"bufio"
 	"bytes"
-	"log/slog"
+	"cmp"
+	"encoding/json"
+	"fmt"
 	"net"
 	"os"
 	"slices"
@@ -22,6 +25,54 @@ import (
 type path struct {
 	dial, greeting time.Duration // how long each step takes
 	refused        bool
+	info           *fakeInfo // if not nil, it changes the server's greeting
+}
+
+// A fakeInfo makes the one server of a fakeNetwork greet as a member of some cluster.
+type fakeInfo struct {
+	cluster     string
+	noJetStream bool
+	advertises  []string
+	padding     int // bytes in a further field
+	pieceSize   int // the most that one read returns of the greeting; 0: no limit
+}
+
+// A fakeInfoConn applies a fakeInfo to the first line that it reads.
+type fakeInfoConn struct {
+	net.Conn
+	info     *fakeInfo
+	greeting *bytes.Buffer // the unread part; nil until the server has greeted
+}
+
+func (c *fakeInfoConn) Read(p []byte) (int, error) {
+	if c.greeting == nil {
+		if err := c.replaceGreeting(); err != nil {
+			return 0, err
+		}
+	}
+	if c.greeting.Len() == 0 {
+		return c.Conn.Read(p)
+	}
+	return c.greeting.Read(p[:min(len(p), cmp.Or(c.info.pieceSize, len(p)))])
+}
+
+func (c *fakeInfoConn) replaceGreeting() error {
+	line, err := bufio.NewReader(c.Conn).ReadBytes('\n') // nothing follows until the client writes
+	if err != nil {
+		return err
+	}
+	var fields map[string]any
+	if err := json.Unmarshal(bytes.TrimPrefix(line, []byte("INFO")), &fields); err != nil {
+		return err
+	}
+
+	fields["cluster"] = c.info.cluster
+	fields["jetstream"] = !c.info.noJetStream
+	fields["connect_urls"] = c.info.advertises
+	fields["padding"] = strings.Repeat("x", c.info.padding)
+	line, err = json.Marshal(fields)
+	c.greeting = bytes.NewBuffer(fmt.Appendf(nil, "INFO %s\r\n", line))
+	return err
 }
 
 // A fakeNetwork replaces DNS and TCP below the node's own dialer. Each address leads to one server.
@@ -43,15 +94,17 @@ type fakeSocket struct {
 
 	// network.mu guards these fields.
 	login  string // the client's CONNECT line
+	wrote  bool   // the client has sent something, if only a TLS handshake
 	closed bool
 }
 
 func (s *fakeSocket) Write(p []byte) (int, error) {
+	s.network.mu.Lock()
+	s.wrote = true
 	if bytes.HasPrefix(p, []byte("CONNECT ")) {
-		s.network.mu.Lock()
 		s.login = string(p)
-		s.network.mu.Unlock()
 	}
+	s.network.mu.Unlock()
 	return s.Conn.Write(p)
 }
 
@@ -82,6 +135,10 @@ func (n *fakeNetwork) dial(d net.Dialer, _, address string) (net.Conn, error) {
 		return nil, err
 	}
 
+	if p.info != nil {
+		conn = &fakeInfoConn{Conn: conn, info: p.info}
+	}
+
 	socket := &fakeSocket{Conn: conn, network: n, link: link, address: address}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -99,16 +156,16 @@ func (n *fakeNetwork) opened() (sockets []fakeSocket) {
 	return sockets
 }
 
-// current returns the last socket on which the client has logged in.
+// current returns the last socket to which the client has written.
 func (n *fakeNetwork) current() fakeSocket {
-	used := slices.DeleteFunc(n.opened(), func(s fakeSocket) bool { return s.login == "" })
+	used := slices.DeleteFunc(n.opened(), func(s fakeSocket) bool { return !s.wrote })
 	return used[len(used)-1]
 }
 
 // connect connects to the URLs of cfg in their order. The test fails if it leaves a socket open.
 func (n *fakeNetwork) connect(t *testing.T, cfg Config) *Conn {
 	c := New(nil, cfg.Subjects)
-	c.reconnect = reconnectPolicy{gate: &c.gate, lease: cfg.Lease, log: slog.New(slog.DiscardHandler)}
+	c.reconnect = reconnectPolicy{gate: &c.gate, lease: cfg.Lease, log: cfg.Logger}
 	o := nats.GetDefaultOptions()
 	o.Servers = strings.Split(cfg.URL, ",")
 	o.NoRandomize = true

@@ -32,11 +32,14 @@ var (
 type serverList struct {
 	listed []string // in Config.URL
 	pool   []string // what nats.go tries, if that differs
+
+	advertised bool // the first server advertises the pool, so that its cluster name is checked
 }
 
 var (
 	aheadListed       = serverList{listed: []string{aheadAddr, healthyAddr}}
 	aheadDiscovered   = serverList{listed: []string{healthyAddr}, pool: aheadListed.listed}
+	aheadAdvertised   = serverList{listed: []string{healthyAddr}, pool: aheadListed.listed, advertised: true}
 	aheadInName       = serverList{listed: []string{sharedName}}
 	healthyDiscovered = serverList{listed: []string{aheadAddr}, pool: aheadListed.listed}
 )
@@ -64,6 +67,15 @@ func connectToLostServer(t *testing.T, s *natstest.Server, servers serverList, p
 			return p
 		}
 		return silentPath
+	}
+
+	if servers.advertised {
+		pathTo := network.pathTo
+		network.pathTo = func(address string) path {
+			p := pathTo(address)
+			p.info = &fakeInfo{cluster: "own", advertises: servers.pool}
+			return p
+		}
 	}
 
 	cfg := config(options...)
@@ -102,6 +114,7 @@ func TestReconnectPastAnotherAddress(t *testing.T) {
 		}{
 			{name: "listed", servers: aheadListed, token: tokenOf(ahead.want)},
 			{name: "discovered", servers: aheadDiscovered, token: tokenOf(ahead.want)},
+			{name: "advertised", servers: aheadAdvertised, token: tokenOf(ahead.want)},
 			{name: "one of a name's", servers: aheadInName, token: tokenOf(sharedName)},
 		} {
 			natstest.RunBubble(t, ahead.name+"/"+known.name, func(t *testing.T, s *natstest.Server) {
