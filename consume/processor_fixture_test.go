@@ -68,7 +68,7 @@ func (m *testMember) handleOn(t *testing.T, p *fakeProcessor, h Handler) {
 func (m *testMember) allowedWorkers() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.sched.maxWorkers
+	return m.sched.maxWorkers - m.sched.withheldWorkers
 }
 
 // cpuWarnings counts the warnings that name the CPU.

@@ -71,13 +71,16 @@ func (c *Consumer) noteProcessorWait(wait time.Duration, running int) {
 
 	if c.lateSaves.noteWait(now, wait) {
 		c.warnInBackground("progress is stored late, because this process is short of CPU, so a crash would repeat more messages; "+
-			"if the handlers compute, set Workers (--workers) to a few for each CPU", "wait", wait)
+			"if the handlers compute, set Workers to about two for each CPU", "wait", wait)
 	}
 }
 
 // lowerLimitAfterLoss lowers the limit if the handlers have cost the member its share. They must
 // have returned.
 func (c *Consumer) lowerLimitAfterLoss(lostAt time.Time) {
+	if !c.limit.adapts { // the measurement would only delay the return of the partitions
+		return
+	}
 	wait := c.measureWait()
 
 	c.mu.Lock()
@@ -87,15 +90,14 @@ func (c *Consumer) lowerLimitAfterLoss(lostAt time.Time) {
 	}
 	c.applyWorkerLimit()
 	c.startProcessorWatch()
-	c.warnInBackground("running fewer handlers for a while, because they left too little CPU to renew the lease; "+
-		"set Workers to a few for each CPU", "workers", c.limit.workers, "at_most", c.limit.loweredFor)
+	c.warnInBackground("running fewer handlers for a while, because this process had too little CPU to renew its lease; "+
+		"if they compute, set Workers to about two for each CPU", "workers", c.limit.workers, "at_most", c.limit.loweredFor)
 }
 
-// applyWorkerLimit passes a changed limit on to the scheduler, except in a consumer that stops,
-// whose scheduler must allow no worker. The caller holds c.mu.
+// applyWorkerLimit passes a changed limit on to the scheduler. The caller holds c.mu.
 func (c *Consumer) applyWorkerLimit() {
-	if c.sched.maxWorkers != c.limit.workers && c.ctx.Err() == nil {
-		c.sched.maxWorkers = c.limit.workers
+	if withheld := c.limit.maxWorkers - c.limit.workers; withheld != c.sched.withheldWorkers {
+		c.sched.withheldWorkers = withheld
 		c.wakeUp()
 	}
 }
