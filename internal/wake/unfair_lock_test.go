@@ -48,3 +48,36 @@ func TestUnfairLockLetsFakeTimeAdvance(t *testing.T) {
 		}
 	})
 }
+
+// With one processor, a woken sleeper runs only if the running goroutine gives way.
+func TestUnfairLockIsOvertakenOnlyBriefly(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	lock, sleeperHasRun := NewUnfairLock(), false
+	hasSleeper := func() bool {
+		lock.mu.Lock()
+		defer lock.mu.Unlock()
+		return lock.sleepers > 0
+	}
+
+	lock.Lock()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
+		lock.Lock()
+		defer lock.Unlock()
+		sleeperHasRun = true
+	})
+	for !hasSleeper() {
+		runtime.Gosched()
+	}
+	lock.Unlock()
+
+	for began := time.Now(); time.Since(began) <= 2*maxOvertakeTime; {
+		continue // a handler that computes
+	}
+	lock.Lock()
+	defer lock.Unlock()
+	if !sleeperHasRun {
+		t.Error("the running goroutine has overtaken a sleeper that was woken long ago")
+	}
+}
