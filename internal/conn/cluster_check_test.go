@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -124,6 +125,9 @@ func TestWhichAdvertisedServerIsSkipped(t *testing.T) {
 				return p
 			}
 			cn := network.connect(t, cfg)
+			if c.tlsFirst && cn.gate.redialer != nil {
+				t.Error("the dialer would wait for the greeting of an advertised server, want no check")
+			}
 			// With TLS, nats.go ignores the addresses in a greeting, and a fakeInfo changes no other.
 			natstest.Check(t, cn.NC.SetServerPool([]string{lostAddr, target}))
 
@@ -320,4 +324,24 @@ func TestOtherClusterGetsNoLogin(t *testing.T) {
 			}
 		})
 	}
+}
+
+// After a server has closed the connection, the next dial that succeeds ends the race between the
+// servers. The wait for a busy server's greeting must not prolong it, or every restart of a server
+// would open spare sockets.
+func TestClusterCheckOpensNoSpareSocket(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		paths := map[string]path{aheadAddr: {greeting: 200 * time.Millisecond}, healthyAddr: nearPath}
+		network, c := connectToLostServer(t, s, aheadAdvertised, paths)
+
+		network.timeReconnect(t, c, serverCloses)
+
+		var got []string
+		for _, socket := range network.opened() {
+			got = append(got, socket.address)
+		}
+		if want := []string{lostAddr, aheadAddr}; !slices.Equal(got, want) {
+			t.Errorf("opened sockets to %v, want %v", got, want)
+		}
+	})
 }
