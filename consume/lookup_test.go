@@ -187,7 +187,8 @@ func TestStartTimeAtDeletedMessage(t *testing.T) {
 	})
 }
 
-// Sequences that a stream never had are not lost, and neither are messages that were deleted before the group began.
+// Sequences that a stream never had are not lost, and neither are those that were missing from its
+// front before the group began.
 func TestLostCountsOnlyRealMessages(t *testing.T) {
 	natstest.Medium(t)
 	for name, prepare := range map[string]func(b *fixture){
