@@ -5,8 +5,8 @@ import "time"
 const (
 	// lateSaveDelay is how far the saves must have fallen behind for a warning.
 	lateSaveDelay = 5 * time.Second
-	// lateSaveWait is the wait for a processor above which the warning blames the CPU. The saves fall
-	// behind from about twice that, and a slow disk or link does not lengthen the wait.
+	// lateSaveWait is the wait for a processor above which the warning blames the CPU. The saves
+	// fall behind from about twice that, and a slow disk or link does not lengthen the wait.
 	lateSaveWait = 250 * time.Millisecond
 	// lateSaveWarningInterval is the shortest time between two warnings.
 	lateSaveWarningInterval = 10 * time.Minute

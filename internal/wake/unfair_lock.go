@@ -26,8 +26,8 @@ type UnfairLock struct {
 	mu       sync.Mutex // guards the fields below, and is never held while waiting
 	held     bool
 	sleepers int // not counting the woken one
-	// wokenAt is when a sleeper was woken that has not run yet, or zero if there is none. There is one
-	// whenever the lock is free and has sleepers.
+	// wokenAt is when a sleeper was woken that has not run yet, or zero if there is none. There is
+	// one whenever the lock is free and has sleepers.
 	wokenAt time.Time
 }
 
