@@ -3,6 +3,7 @@ package replicas
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 )
@@ -10,6 +11,10 @@ import (
 // maxConfirmations limits the further reads of Confirm. On an overloaded cluster, a healthy
 // follower seems unheard in about 2 % of the reports, and hardly ever in three in a row.
 const maxConfirmations = 2
+
+// ConfirmTimeout limits those reads together, so that they cannot use up the caller's deadline. The
+// fault that has cut off a replica may keep the caller from the leader too.
+const ConfirmTimeout = time.Second
 
 // A ReadFunc requests a stream's state once.
 type ReadFunc func(context.Context) (*jetstream.StreamInfo, error)
@@ -24,7 +29,7 @@ func ReadConfirmed(ctx context.Context, read ReadFunc) (*jetstream.StreamInfo, e
 }
 
 // Confirm reads a stream's state again, at most twice, while a follower seems never to have replied
-// to the leader. It returns the last report that it has got, which is usually info itself.
+// to the leader. It returns that leader's last report, which is usually info itself.
 //
 // A healthy follower looks the same if it lacks a write, and replies while the report is built,
 // because nats-server reads its clock before the times of the replies. One report cannot tell the
@@ -33,12 +38,17 @@ func ReadConfirmed(ctx context.Context, read ReadFunc) (*jetstream.StreamInfo, e
 // A crashed leader is unheard in every report of its successor, until it counts as offline minutes
 // later. Each call then costs two requests, so members must not confirm their periodic reads.
 func Confirm(ctx context.Context, info *jetstream.StreamInfo, read ReadFunc) *jetstream.StreamInfo {
+	ctx, cancel := context.WithTimeout(ctx, ConfirmTimeout)
+	defer cancel()
+
 	for range maxConfirmations {
 		if info.Cluster == nil || !slices.ContainsFunc(info.Cluster.Replicas, seemsUnheard) {
 			break
 		}
+
+		// The unheard replica can reply too, if it has no leader or still believes that it leads.
 		next, err := read(ctx)
-		if err != nil {
+		if err != nil || next.Cluster == nil || next.Cluster.Leader != info.Cluster.Leader {
 			break
 		}
 		info = next

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -17,6 +18,9 @@ func TestReadConfirmed(t *testing.T) {
 		silent  = leaderOf(justHeard, &jetstream.PeerInfo{Lag: 2, Active: time.Minute})
 		offline = leaderOf(justHeard, &jetstream.PeerInfo{Lag: 2, Offline: true})
 		noReply = &jetstream.ClusterInfo{}
+
+		noLeader = &jetstream.ClusterInfo{Replicas: []*jetstream.PeerInfo{neverHeard, neverHeard}}
+		deposed  = &jetstream.ClusterInfo{Leader: "deposed", Replicas: healthy.Replicas}
 	)
 	for _, tt := range []struct {
 		name       string
@@ -31,7 +35,9 @@ func TestReadConfirmed(t *testing.T) {
 		{name: "a follower has crashed", reports: reports{silent}, wantAbsent: 1},
 		{name: "its server is offline", reports: reports{offline}, wantAbsent: 1},
 		{name: "the second read fails", reports: reports{unheard, noReply}, wantAbsent: 1},
-		{name: "no leader", reports: reports{{Replicas: []*jetstream.PeerInfo{neverHeard, neverHeard}}}},
+		{name: "the unheard replica replies itself", reports: reports{unheard, noLeader}, wantAbsent: 1},
+		{name: "a deposed leader replies", reports: reports{unheard, deposed}, wantAbsent: 1},
+		{name: "no leader", reports: reports{noLeader}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			reads := 0
@@ -64,4 +70,25 @@ func TestReadConfirmedReturnsTheFirstError(t *testing.T) {
 	if !errors.Is(err, jetstream.ErrStreamNotFound) {
 		t.Errorf("ReadConfirmed = %v, want %v", err, jetstream.ErrStreamNotFound)
 	}
+}
+
+func TestUnansweredConfirmationLeavesTheCallerItsTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		first := &jetstream.StreamInfo{Cluster: leaderOf(justHeard, &jetstream.PeerInfo{Lag: 2})}
+		began := time.Now()
+
+		got := Confirm(ctx, first, func(ctx context.Context) (*jetstream.StreamInfo, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
+
+		if got != first {
+			t.Errorf("got the report %+v, want the first", got)
+		}
+		if took := time.Since(began); took != time.Second {
+			t.Errorf("waited for %v, want 1s", took)
+		}
+	})
 }
