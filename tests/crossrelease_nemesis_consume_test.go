@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/consume"
-	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // A handlerScript is the payload of a message of the nemesis's input stream. It says what the handler does.
@@ -30,7 +29,7 @@ type handlerScript struct {
 
 func (s handlerScript) run(ctx context.Context, attempt int) error {
 	time.Sleep(s.Sleep)
-	if s.BlockUntil > 0 && pause.For(ctx, time.Duration(s.BlockUntil-sharedClock())) != nil {
+	if s.BlockUntil > 0 && nemesisSleep(ctx, time.Duration(s.BlockUntil-sharedClock())) != nil {
 		time.Sleep(2 * time.Second)
 	}
 	if s.Hang {
@@ -68,7 +67,7 @@ func (m *nemesisProcess) runConsumer(ctx context.Context) {
 		m.write(nemesisRecord{Kind: "handler-returned", At: sharedClock(), Call: call, OK: err == nil})
 		return err
 	}
-	for ; ctx.Err() == nil; pause.For(ctx, 200*time.Millisecond) {
+	for ; ctx.Err() == nil; nemesisSleep(ctx, 200*time.Millisecond) {
 		c, err := consume.Join(ctx, m.node, cfg)
 		if err == nil {
 			err = c.Handle(ctx, handle)

@@ -20,7 +20,6 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // nemesisMemberEnv makes the test binary run as a member of the nemesis, and holds its nemesisMemberConfig.
@@ -185,13 +184,13 @@ func (m *nemesisProcess) runElection(ctx context.Context) {
 	for ctx.Err() == nil {
 		term, err := e.Campaign(ctx)
 		if err != nil {
-			pause.For(ctx, 50*time.Millisecond)
+			nemesisSleep(ctx, 50*time.Millisecond)
 			continue
 		}
 		if term.Valid() { // else it was over before we could act on it
 			m.write(nemesisRecord{Kind: "term", At: sharedClock(), Term: term.Number(), Token: term.Token()})
 		}
-		for until := time.Now().Add(2 * time.Second); ; pause.For(ctx, 20*time.Millisecond) {
+		for until := time.Now().Add(2 * time.Second); ; nemesisSleep(ctx, 20*time.Millisecond) {
 			over := time.Now().After(until) || ctx.Err() != nil
 			began := sharedClock()
 			if !term.Valid() {
@@ -216,7 +215,7 @@ func (m *nemesisProcess) runGroup(ctx context.Context) {
 			OnRevoke: func(context.Context, []int) {}, // the loop below checks each index itself
 		})
 		if err != nil {
-			pause.For(ctx, 50*time.Millisecond)
+			nemesisSleep(ctx, 50*time.Millisecond)
 			continue
 		}
 		for ctx.Err() == nil && g.Context().Err() == nil {
@@ -226,7 +225,7 @@ func (m *nemesisProcess) runGroup(ctx context.Context) {
 					m.write(nemesisRecord{Kind: "holds", At: began, Done: sharedClock(), N: uint64(i), Token: token})
 				}
 			}
-			pause.For(ctx, 50*time.Millisecond)
+			nemesisSleep(ctx, 50*time.Millisecond)
 		}
 		bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		_ = g.Leave(bounded) // the node's Leave finishes it
@@ -247,10 +246,10 @@ func (m *nemesisProcess) send(ctx context.Context, to fabric.PID) {
 			cancel()
 			m.write(nemesisRecord{Kind: "sent", PID: to, Run: m.run, N: n, OK: err == nil})
 			if err != nil {
-				pause.For(ctx, 50*time.Millisecond)
+				nemesisSleep(ctx, 50*time.Millisecond)
 			}
 		}
-		pause.For(ctx, 5*time.Millisecond)
+		nemesisSleep(ctx, 5*time.Millisecond)
 	}
 }
 
@@ -268,12 +267,12 @@ func (m *nemesisProcess) sendReliable(ctx context.Context, to fabric.PID) {
 		data := []byte(m.reliable + " " + strconv.FormatUint(n, 10))
 		msg := &fabric.Message{To: to, ID: firstReliableID + n, Data: data, Mode: fabric.Reliable}
 		if err := m.node.SendMsg(ctx, msg); err != nil {
-			pause.For(ctx, 50*time.Millisecond)
+			nemesisSleep(ctx, 50*time.Millisecond)
 			continue
 		}
 		if n++; n%10 == 0 {
 			m.write(nemesisRecord{Kind: "linked", PID: to, Run: m.reliable, N: n - 1})
-			pause.For(ctx, 200*time.Millisecond)
+			nemesisSleep(ctx, 200*time.Millisecond)
 		}
 	}
 }
@@ -308,6 +307,17 @@ func (m *nemesisProcess) logResources(ctx context.Context) {
 	for ctx.Err() == nil {
 		files, _ := os.ReadDir("/proc/self/fd") // without such a system, only the goroutines count
 		m.write(nemesisRecord{Kind: "stats", At: sharedClock(), Goroutines: runtime.NumGoroutine(), Files: len(files)})
-		pause.For(ctx, 500*time.Millisecond)
+		nemesisSleep(ctx, 500*time.Millisecond)
+	}
+}
+
+// nemesisSleep waits for d, and returns an error if ctx ends first. It stands in for pause.For,
+// whose import path differs between releases.
+func nemesisSleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
 	}
 }

@@ -1,0 +1,27 @@
+package repo
+
+import (
+	"strings"
+	"testing"
+)
+
+// The crossrelease files are compiled into earlier releases, whose internal packages have other
+// paths and contents. Only the slow tests build all releases, so the compiler would tell too late.
+func TestCrossReleaseFilesImportNoInternalPackage(t *testing.T) {
+	found := 0
+	for _, f := range goFiles(t) {
+		if !strings.HasPrefix(f.Name, "tests/crossrelease_") {
+			continue
+		}
+
+		found++
+		for _, spec := range f.AST.Imports {
+			if strings.Contains(spec.Path.Value, module+"/internal/") {
+				t.Errorf("%s imports %s, want only public packages", f.Name, spec.Path.Value)
+			}
+		}
+	}
+	if found == 0 {
+		t.Error("found no crossrelease file, so this test looks in the wrong place")
+	}
+}
