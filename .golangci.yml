@@ -30,14 +30,14 @@ linters:
         # If leaving or releasing fails, the lease expires instead.
         - (*github.com/natsfabric/natsfabric/fabric.Node).Leave
         - (*github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli.App).Leave
-        - (*github.com/natsfabric/natsfabric/internal/lease.Grant).Release
+        - (*github.com/natsfabric/natsfabric/internal/coordination/lease.Grant).Release
         # This fails only if the client has disconnected.
         - (net/http.ResponseWriter).Write
         # These fail only if their context ends, which the caller's loop checks next.
-        - github.com/natsfabric/natsfabric/internal/pause.For
-        - github.com/natsfabric/natsfabric/internal/pause.SlowBackoff
-        - github.com/natsfabric/natsfabric/internal/pause.BeforeRetry
-        - github.com/natsfabric/natsfabric/internal/pause.Backoff
+        - github.com/natsfabric/natsfabric/internal/base/pause.For
+        - github.com/natsfabric/natsfabric/internal/base/pause.SlowBackoff
+        - github.com/natsfabric/natsfabric/internal/base/pause.BeforeRetry
+        - github.com/natsfabric/natsfabric/internal/base/pause.Backoff
     errorlint:
       errorf: false # %v is deliberate where callers must not match the cause
     forbidigo:

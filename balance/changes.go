@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/placement"
-	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/placement"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 )
 
 // A Change is one difference between two consecutive views of a group.

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
 // A changeLog records what one reader of Changes has received, and checks the invariants of each change.

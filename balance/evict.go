@@ -10,14 +10,14 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/base/pause"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/outage"
+	"github.com/natsfabric/natsfabric/internal/coordination/placement"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/memberrecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/memberrecord"
-	"github.com/natsfabric/natsfabric/internal/outage"
-	"github.com/natsfabric/natsfabric/internal/pause"
-	"github.com/natsfabric/natsfabric/internal/placement"
-	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // An eviction is the stored request of an operator that a member gets no work. It applies to the

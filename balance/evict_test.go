@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/memberrecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/memberrecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
 // incarnation returns the incarnation of a PID, according to m.

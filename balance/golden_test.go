@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/memberrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/memberrecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // TestGoldenGroupRecords checks that releases agree on the records of a group beside its claim and view.

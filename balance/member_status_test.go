@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
 func TestLightMemberNeedsNoPartition(t *testing.T) {

@@ -7,10 +7,10 @@ import (
 	"sync"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/outage"
-	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/outage"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // Observe follows the group cfg.Group without joining it. It writes nothing, and the members do not see the observer,

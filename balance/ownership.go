@@ -1,9 +1,9 @@
 package balance
 
 import (
-	"github.com/natsfabric/natsfabric/internal/memberrecord"
-	"github.com/natsfabric/natsfabric/internal/placement"
-	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/coordination/placement"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/memberrecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 )
 
 // An ownership tracks which indices one membership may use in a strict mode. It is a state machine without

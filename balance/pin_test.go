@@ -3,7 +3,7 @@ package balance
 import (
 	"testing"
 
-	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 )
 
 // After a pause, the lease has expired before the reconciler has taken the partitions away.

@@ -1,8 +1,8 @@
 package balance
 
 import (
-	"github.com/natsfabric/natsfabric/internal/placement"
-	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/coordination/placement"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 )
 
 // isLeaving reports whether m is only still a member because some of its calls are finishing. A

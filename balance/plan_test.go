@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/natsfabric/natsfabric/internal/placement"
-	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/coordination/placement"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 )
 
 // A planner computes one view after another, while members join, leave, change their requests, acknowledge

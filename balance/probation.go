@@ -3,8 +3,8 @@ package balance
 import (
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/placement"
-	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/coordination/placement"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 )
 
 // Probation keeps a PID in a crash loop from rebalancing the group again and again. Each failure adds a

@@ -3,7 +3,7 @@ package balance
 import (
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 )
 
 // recentJoins records which nodes have just joined the fabric. When many processes start together, the

@@ -1,8 +1,8 @@
 package balance
 
 import (
-	"github.com/natsfabric/natsfabric/internal/placement"
-	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/coordination/placement"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 )
 
 // A member that joins with Rejoin and NotReady may find a share that is reserved for its PID. Its

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/placement"
-	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/coordination/placement"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 )
 
 // removalTime is how long a group's coordinator may need to learn that a lease has expired.

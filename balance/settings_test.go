@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 )
 
 func TestDecideSettings(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"iter"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/placement"
+	"github.com/natsfabric/natsfabric/internal/coordination/placement"
 )
 
 // A Share is one member's part of the group's work in one view: the indices First to First+Workers-1, out

@@ -1,8 +1,8 @@
 package balance
 
 import (
-	"github.com/natsfabric/natsfabric/internal/placement"
-	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/coordination/placement"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 )
 
 // A Standing is the state of a member in its group. It explains why a member has no index.

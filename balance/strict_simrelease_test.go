@@ -3,10 +3,10 @@ package balance
 import (
 	"testing"
 
-	"github.com/natsfabric/natsfabric/internal/memberrecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/placement"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/memberrecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/placement"
-	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
 // simSlowCall is the longest time that the work on one index needs to finish.

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/coordination/placement"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/placement"
-	"github.com/natsfabric/natsfabric/internal/roster"
 )
 
 // simSettings are how a process wants to divide the work, or how a view does.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/base/pause"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
 )
 
 // callRepeatedly implements Config.Restart: it calls the function until call is canceled, and

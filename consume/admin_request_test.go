@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/consumerecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 

@@ -3,7 +3,7 @@ package consume
 import (
 	"testing"
 
-	"github.com/natsfabric/natsfabric/internal/consumerecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/consumerecord"
 )
 
 // Whatever counts an accepted cursor has, the next owner attempts its pending messages, and can

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/consumerecord"
-	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/outage"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/outage"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/consumerecord"
 )
 
 // DismissWarnings ends the warnings of package status about messages that the group can never handle: those that the

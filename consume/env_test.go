@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/faultlog"
+	"github.com/natsfabric/natsfabric/internal/base/faultlog"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 

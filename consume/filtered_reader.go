@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/consumerecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/consumerecord"
 )
 
 // refilterReaders stops all readers if the member has gained or lost partitions of a partitioned stream. The filters of a

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
 )
 
 // A fault of the host skips no message, however long it lasts, and makes the process not ready meanwhile.

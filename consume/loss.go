@@ -5,7 +5,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/base/pause"
 )
 
 // lossLogInterval limits how often a member logs that messages are lost. A stream at its limits loses some all the time.

@@ -6,9 +6,9 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/jsapi"
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
+	"github.com/natsfabric/natsfabric/internal/nats/jsapi"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 // maxPriorityGroupLen is the server's limit for the name of a priority group.

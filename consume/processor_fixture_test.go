@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // A fakeProcessor models Go's run queue in fake time, where computing takes no time. Each goroutine

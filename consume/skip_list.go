@@ -3,7 +3,7 @@ package consume
 import (
 	"slices"
 
-	"github.com/natsfabric/natsfabric/internal/consumerecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/consumerecord"
 )
 
 // maxListedSkips is how many skipped messages a group remembers. Each partition has an equal share.

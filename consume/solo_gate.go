@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/consumerecord"
-	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/base/pause"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/consumerecord"
 )
 
 // A soloGate lets a message that is suspected of crashing its process run alone, so that another crash can be blamed on it.

@@ -5,8 +5,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/internal/consumerecord"
-	"github.com/natsfabric/natsfabric/internal/streamrecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/consumerecord"
+	"github.com/natsfabric/natsfabric/internal/protocol/streamrecord"
 )
 
 // isUnmarkedRecord reports whether m is a fence or an output cursor that a release up to 0.9.0 has

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/latest"
-	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/base/latest"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
 )
 
 // These delays keep candidates from all writing a free claim at the same moment.

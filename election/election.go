@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/faultlog"
-	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/outage"
-	"github.com/natsfabric/natsfabric/internal/roster"
-	"github.com/natsfabric/natsfabric/internal/work"
+	"github.com/natsfabric/natsfabric/internal/base/faultlog"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
+	"github.com/natsfabric/natsfabric/internal/coordination/outage"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
+	"github.com/natsfabric/natsfabric/internal/coordination/work"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // An Election is one node's handle on the election with one name.

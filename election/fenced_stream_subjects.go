@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/names"
-	"github.com/natsfabric/natsfabric/internal/streamrecord"
+	"github.com/natsfabric/natsfabric/internal/protocol/streamrecord"
 )
 
 // Callers may not set these headers. The first kind is the publisher's own guard, and a rollup would remove

@@ -15,7 +15,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/jsapi"
+	"github.com/natsfabric/natsfabric/internal/nats/jsapi"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 

@@ -5,10 +5,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/actionrecord"
-	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/actionrecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/streamrecord"
+	"github.com/natsfabric/natsfabric/internal/protocol/streamrecord"
 )
 
 // The messages between candidates and leaders, and the record that fences a stream, are encoded as the golden file says.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/base/pause"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
 )
 
 // JobLease is the recommended lease for the node of a job, together with fabric.Config.Guest. The last

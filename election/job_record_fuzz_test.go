@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/electionrecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/electionrecord"
 )
 
 // Whatever times and counts a job's record has, a leader can decide what to do. A run that is due

@@ -8,10 +8,10 @@ import (
 	"strings"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/outage"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
+	"github.com/natsfabric/natsfabric/internal/coordination/outage"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // Leader reads the current leader. If there is none, the error wraps [ErrNoLeader]. A leader that has just

@@ -7,7 +7,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/streamhold"
+	"github.com/natsfabric/natsfabric/internal/protocol/streamhold"
 )
 
 func TestStorageLimit(t *testing.T) {

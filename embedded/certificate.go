@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
-	"github.com/natsfabric/natsfabric/internal/smallfile"
+	"github.com/natsfabric/natsfabric/internal/base/smallfile"
 )
 
 // A certificateReloader serves the certificate in a pair of files, and reads them again for every TLS

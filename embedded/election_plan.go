@@ -6,7 +6,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
-	"github.com/natsfabric/natsfabric/internal/detector"
+	"github.com/natsfabric/natsfabric/embedded/internal/detector"
 )
 
 // These times are in ticks of the detector.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
-	"github.com/natsfabric/natsfabric/internal/detector"
+	"github.com/natsfabric/natsfabric/embedded/internal/detector"
 )
 
 // A plannerPhase is a number of ticks with the same verdict and the same state of the replica.

@@ -9,8 +9,8 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
+	"github.com/natsfabric/natsfabric/internal/nats/servercreds"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/servercreds"
 )
 
 // The peer has dropped the subscription that it got before it had the account.

@@ -19,8 +19,8 @@ import (
 	"github.com/natsfabric/natsfabric/embedded"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/fabric/login"
+	"github.com/natsfabric/natsfabric/internal/nats/servercreds"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/servercreds"
 )
 
 func initFiles(t *testing.T, addrs ...string) embedded.InitFiles {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
-	"github.com/natsfabric/natsfabric/internal/atomicfile"
+	"github.com/natsfabric/natsfabric/internal/base/atomicfile"
 )
 
 const memberRecordName = "member.json"

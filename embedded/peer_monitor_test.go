@@ -21,10 +21,10 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/embedded"
-	"github.com/natsfabric/natsfabric/internal/detector"
+	"github.com/natsfabric/natsfabric/embedded/internal/detector"
+	"github.com/natsfabric/natsfabric/internal/nats/replicas"
+	"github.com/natsfabric/natsfabric/internal/nats/servercreds"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/replicas"
-	"github.com/natsfabric/natsfabric/internal/servercreds"
 )
 
 // bucketStream is the stream of createReplicatedBucket.

@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/internal/servercreds"
-	"github.com/natsfabric/natsfabric/internal/streamcopy"
+	"github.com/natsfabric/natsfabric/internal/nats/servercreds"
+	"github.com/natsfabric/natsfabric/internal/nats/streamcopy"
 )
 
 // SystemUser returns the option to connect as the user "system". path is the servers' Credentials file. An

@@ -12,8 +12,8 @@ import (
 	"github.com/minio/highwayhash"
 	"github.com/nats-io/nats-server/v2/server"
 
-	"github.com/natsfabric/natsfabric/internal/atomicfile"
-	"github.com/natsfabric/natsfabric/internal/streamhold"
+	"github.com/natsfabric/natsfabric/internal/base/atomicfile"
+	"github.com/natsfabric/natsfabric/internal/protocol/streamhold"
 )
 
 // stagedSuffix marks the files of a new configuration, which nats-server 2.15.4 renames after it

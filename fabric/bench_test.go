@@ -22,9 +22,9 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/conn"
+	"github.com/natsfabric/natsfabric/internal/nats/conn"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 // benchLink is two connections over TCP to a server in this process, with a raw

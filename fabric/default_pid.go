@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/natsfabric/natsfabric/internal/names"
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 const (

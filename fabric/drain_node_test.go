@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // TestDrain: what was sent arrives and what came is handled, a broken connection

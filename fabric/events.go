@@ -4,7 +4,7 @@ import (
 	"context"
 	"iter"
 
-	"github.com/natsfabric/natsfabric/internal/latest"
+	"github.com/natsfabric/natsfabric/internal/base/latest"
 )
 
 // maxBufferedEvents is how many events a slow reader of Events can fall behind.

@@ -7,9 +7,9 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/call"
+	"github.com/natsfabric/natsfabric/internal/messaging/call"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 // TestGatherForged: one answer each, and none in another's name or without the secret.

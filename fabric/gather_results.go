@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/call"
-	"github.com/natsfabric/natsfabric/internal/wake"
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/base/wake"
+	"github.com/natsfabric/natsfabric/internal/messaging/call"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 // A query is the receiving side of one Gather. It queues one result per node: the node's reply, or the

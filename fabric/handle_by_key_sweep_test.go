@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/work"
+	"github.com/natsfabric/natsfabric/internal/coordination/work"
 )
 
 // A sweep reads the whole backlog, so it is due only when it can drop something, and not too often.

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/messaging/publish"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/publish"
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 // TestPolicies: what a full inbox does with the messages that do not fit.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/faultlog"
+	"github.com/natsfabric/natsfabric/internal/base/faultlog"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/memcluster"
-	"github.com/natsfabric/natsfabric/internal/permission"
+	"github.com/natsfabric/natsfabric/internal/ops/permission"
 )
 
 // The reply subjects of pulls must be permitted, and must keep their numbers between accounts.

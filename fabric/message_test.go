@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 // TestPublicConstantsMatchTheWireFormat: the names and the limit that users see are those of the wire.

@@ -13,7 +13,7 @@ import (
 	"github.com/nats-io/nats.go/micro"
 
 	"github.com/natsfabric/natsfabric/internal/names"
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 // A node with Config.Micro implements the NATS micro protocol (ADR-32), so that `nats micro` lists it. It

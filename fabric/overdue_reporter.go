@@ -6,9 +6,9 @@ import (
 	"os"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/overduerecord"
-	"github.com/natsfabric/natsfabric/internal/work"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/overduerecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/work"
 )
 
 // reportOverdueWork keeps the list of the node's overdue work stored until the node ends. It

@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/conn"
+	"github.com/natsfabric/natsfabric/internal/nats/conn"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 

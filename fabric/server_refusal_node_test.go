@@ -17,7 +17,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 // A node whose password has changed says so, in its events and in the errors of its calls. Its

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // An alias takes all requests away from the replicas that are plain NATS clients. So it is used

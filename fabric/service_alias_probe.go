@@ -5,10 +5,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/call"
-	"github.com/natsfabric/natsfabric/internal/pause"
-	"github.com/natsfabric/natsfabric/internal/publish"
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/base/pause"
+	"github.com/natsfabric/natsfabric/internal/messaging/call"
+	"github.com/natsfabric/natsfabric/internal/messaging/publish"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 const (

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/intake"
+	"github.com/natsfabric/natsfabric/internal/messaging/intake"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 // openAndWrite returns both ends of a stream from a to b, to which text was written.

@@ -13,7 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric/classic/cluster"
 	"github.com/natsfabric/natsfabric/fabric/classic/clustertalk"
 	"github.com/natsfabric/natsfabric/fabric/classic/raft"
-	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 

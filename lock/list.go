@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/lockrecord"
-	"github.com/natsfabric/natsfabric/internal/outage"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/outage"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/lockrecord"
 )
 
 // A Holder is a process that holds a lock.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/lockrecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/lockrecord"
 )
 
 // plan returns the record that should replace w.record, and the calls of TryAcquire for which it has no slot. It does

@@ -4,9 +4,9 @@ import (
 	"context"
 	"slices"
 
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/lockrecord"
-	"github.com/natsfabric/natsfabric/internal/locksweep"
+	"github.com/natsfabric/natsfabric/internal/coordination/locksweep"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/lockrecord"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // sweepLoop cleans up the locks that this node does not use, in turn with the other nodes that use locks.

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/gauge"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/ops/gauge"
 	"github.com/natsfabric/natsfabric/status"
 )
 

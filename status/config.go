@@ -10,12 +10,12 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/conn"
-	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/mail"
+	"github.com/natsfabric/natsfabric/internal/messaging/mail"
 	"github.com/natsfabric/natsfabric/internal/names"
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/nats/conn"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 // ErrConfig means that the [Config] lacks a connection or a valid fabric name, or has an invalid [Scope].

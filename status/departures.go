@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 )
 
 // addDepartures adds the members that have recently left or failed, and have not rejoined.

@@ -5,10 +5,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/consumerecord"
-	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/consumerecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/overduerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/overduerecord"
 )
 
 // A process reports hung work and a consumer group, withdraws both reports, and keeps running.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/consume"
-	"github.com/natsfabric/natsfabric/internal/consumerecord"
-	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/actionrecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/actionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
 

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/election"
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 	"github.com/natsfabric/natsfabric/status"
 )
 

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
 )
 
 // The recorder misses a record that is replaced before it is copied, as right after a server's start. The history is

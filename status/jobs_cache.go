@@ -5,10 +5,10 @@ import (
 	"sync"
 
 	"github.com/natsfabric/natsfabric/election"
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/electionrecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // A jobRecord is the parsed record of a job.

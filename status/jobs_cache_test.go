@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/election"
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/electionrecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // backupEntry returns the record of a job "backup" that has run on host.

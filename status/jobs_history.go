@@ -7,9 +7,9 @@ import (
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/electionrecord"
-	"github.com/natsfabric/natsfabric/internal/errtext"
-	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/base/errtext"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/electionrecord"
 )
 
 // JobRan is the kind of an event that says how a run of a job went. Its Reason is the [Result], or

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/electionrecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/electionrecord"
 )
 
 // A Limit restricts how many commands run under one name at a time: see fabric-node lead --at-most.

@@ -5,10 +5,10 @@ import (
 	"context"
 	"errors"
 
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/outage"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/outage"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // An OutageError means that the fabric cannot be read, because its bucket or JetStream as a whole

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/overduerecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/work"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/overduerecord"
-	"github.com/natsfabric/natsfabric/internal/work"
 )
 
 // parseOverdueWork returns the current records that list overdue work, in the order of their PIDs.

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/natsfabric/natsfabric/internal/errtext"
+	"github.com/natsfabric/natsfabric/internal/base/errtext"
 )
 
 // printable puts text on one line, and replaces the characters that a terminal could interpret.

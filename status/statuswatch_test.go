@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/statuswatch"
+	"github.com/natsfabric/natsfabric/internal/ops/statuswatch"
 	"github.com/natsfabric/natsfabric/status"
 )
 

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/atomicfile"
-	"github.com/natsfabric/natsfabric/internal/backup"
+	"github.com/natsfabric/natsfabric/internal/base/atomicfile"
+	"github.com/natsfabric/natsfabric/internal/nats/streamcopy"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/streamcopy"
+	"github.com/natsfabric/natsfabric/internal/ops/backup"
 )
 
 var makeBackup = flag.String("backup.make", "", "write a backup of the previous release's store to this new file")

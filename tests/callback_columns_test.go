@@ -11,7 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/work"
+	"github.com/natsfabric/natsfabric/internal/coordination/work"
 	"github.com/natsfabric/natsfabric/lock"
 )
 

@@ -12,14 +12,14 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/permission"
+	"github.com/natsfabric/natsfabric/internal/ops/permission"
 )
 
 // recommendedServer is the version that the manual recommends for separate servers. It needs a
 // newer Go than this module, which the go command downloads unless GOTOOLCHAIN forbids that.
 const recommendedServer = "2.15.4"
 
-// TestFlawsOfServers: with real servers, doctor and the log of Join name the flaws of the table in internal/conn. An
+// TestFlawsOfServers: with real servers, doctor and the log of Join name the flaws of the table in internal/nats/conn. An
 // observer can delete the bucket if and only if they say so.
 func TestFlawsOfServers(t *testing.T) {
 	natstest.Campaign(t)

@@ -20,7 +20,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/permission"
+	"github.com/natsfabric/natsfabric/internal/ops/permission"
 )
 
 // examples are the programs in examples/ that run as real processes, and what a user does with each.

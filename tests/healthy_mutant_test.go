@@ -23,7 +23,7 @@ func TestHealthyWorkMutants(t *testing.T) {
 			Suites: cells("write_burst/slow_disk"),
 		},
 		{
-			Name: "a reconnect waits for the jitter of TLS", File: "internal/conn/reconnect.go",
+			Name: "a reconnect waits for the jitter of TLS", File: "internal/nats/conn/reconnect.go",
 			Old: "case userDelay ||", New: "case true || userDelay ||",
 			Suites: cells("(outage|server_restart)/all"),
 		},

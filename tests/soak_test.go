@@ -18,8 +18,8 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 var steadyFor = flag.Duration("steady", 0, "keep a fabric busy for so `long`, and compare what it uses at the beginning and at the end; 10m is the campaign")

@@ -16,7 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/streamrecord"
+	"github.com/natsfabric/natsfabric/internal/protocol/streamrecord"
 )
 
 // The stream OUT gets a leader's fence, and the progress of a group and of its reset. A second group

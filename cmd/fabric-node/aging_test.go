@@ -19,13 +19,13 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/gauge"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/lockrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lockrecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/testenv"
-	"github.com/natsfabric/natsfabric/internal/statuswatch"
+	"github.com/natsfabric/natsfabric/internal/ops/gauge"
+	"github.com/natsfabric/natsfabric/internal/ops/statuswatch"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 	"github.com/natsfabric/natsfabric/lock"
 	"github.com/natsfabric/natsfabric/status"
 )

@@ -17,7 +17,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
-	"github.com/natsfabric/natsfabric/internal/atomicfile"
+	"github.com/natsfabric/natsfabric/internal/base/atomicfile"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 

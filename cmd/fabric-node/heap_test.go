@@ -22,8 +22,8 @@ const (
 // rememberedBytes is what a receiver keeps of an operation in order to recognize duplicates. Both
 // sets have a fixed maximum size, which this test is too short to reach.
 var rememberedBytes = map[string]int64{
-	"durable":     50,  // recentIDs in internal/mail
-	"byte-stream": 400, // closedLinks in internal/intake
+	"durable":     50,  // recentIDs in internal/messaging/mail
+	"byte-stream": 400, // closedLinks in internal/messaging/intake
 }
 
 // No timer or context keeps finished work alive. The server is another process, and the test is not

@@ -17,9 +17,9 @@ import (
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/nats/servercreds"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/memcluster"
-	"github.com/natsfabric/natsfabric/internal/servercreds"
 )
 
 const (

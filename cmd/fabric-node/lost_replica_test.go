@@ -15,9 +15,9 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/names"
+	"github.com/natsfabric/natsfabric/internal/nats/replicas"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/memcluster"
-	"github.com/natsfabric/natsfabric/internal/replicas"
 )
 
 // newShopInFakeTime creates the fabric shop with all its streams. It returns a function that runs a

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/natsfabric/natsfabric/internal/smallfile"
+	"github.com/natsfabric/natsfabric/internal/base/smallfile"
 )
 
 // initAuthorityFile is the name by which every context of embedded.Init refers to its authority.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/atomicfile"
+	"github.com/natsfabric/natsfabric/internal/base/atomicfile"
 )
 
 // savedContext is the context that [Save] writes.

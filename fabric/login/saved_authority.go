@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/natsfabric/natsfabric/internal/atomicfile"
+	"github.com/natsfabric/natsfabric/internal/base/atomicfile"
 )
 
 // SaveAuthority writes the PEM certificate of an authority beside the login of the server at addr,

@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"golang.org/x/net/proxy"
 
-	"github.com/natsfabric/natsfabric/internal/address"
+	"github.com/natsfabric/natsfabric/internal/nats/address"
 )
 
 // minSocksTimeout allows for a proxy that must first open a tunnel of its own.

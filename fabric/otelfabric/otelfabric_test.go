@@ -22,8 +22,8 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/fabric/middleware"
-	"github.com/natsfabric/natsfabric/internal/gauge"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/ops/gauge"
 )
 
 func join(t *testing.T, s *natstest.Server, pid fabric.PID) *fabric.Node {

@@ -8,7 +8,7 @@ import (
 	"go.opentelemetry.io/otel/metric"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/gauge"
+	"github.com/natsfabric/natsfabric/internal/ops/gauge"
 )
 
 // sharedMetrics has the metrics that package status/prom also reports.

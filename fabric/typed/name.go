@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 // A Namer is a type that chooses its own name on the wire. That is needed if programs have the type in

@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // A BulkReader fetches thousands of records with a few requests, through a temporary consumer. It

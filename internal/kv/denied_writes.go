@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 const (

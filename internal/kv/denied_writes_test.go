@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 func TestWarningsOfDeniedWrites(t *testing.T) {

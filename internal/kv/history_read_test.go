@@ -8,8 +8,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // For a time before the first record, nats-server 2.11.0 to 2.11.3 answer with the newest records.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/jsapi"
+	"github.com/natsfabric/natsfabric/internal/nats/jsapi"
 )
 
 // IsTemporary reports whether a retry of [History.Ensure] can succeed once an outage or a change of

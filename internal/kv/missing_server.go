@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/natsfabric/natsfabric/internal/jsapi"
+	"github.com/natsfabric/natsfabric/internal/nats/jsapi"
 )
 
 // missingServerAdvice begins the advice for a stream of a move that JetStream cannot place.

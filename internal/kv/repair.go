@@ -9,8 +9,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/progress"
+	"github.com/natsfabric/natsfabric/internal/base/progress"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // replicaPollInterval is how often Repair checks whether the replicas are current.

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/base/pause"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // While a backup is being restored, the key [bucketkey.Open] has a record with this header and

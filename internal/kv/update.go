@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/base/pause"
 )
 
 // IsRetryable reports whether a compare-and-set that has failed with err should be repeated after a

@@ -6,7 +6,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // The history's copy of a record has the time at which it was copied, not the time at which it was

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/errno"
+	"github.com/natsfabric/natsfabric/internal/base/errno"
 )
 
 // proxyWindow limits the bytes that one direction of a connection buffers. Beyond it the sender blocks, as

@@ -10,7 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/errno"
+	"github.com/natsfabric/natsfabric/internal/base/errno"
 )
 
 // echo starts a server that sends back what it gets.

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/base/pause"
 )
 
 const (

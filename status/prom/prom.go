@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/gauge"
+	"github.com/natsfabric/natsfabric/internal/ops/gauge"
 	"github.com/natsfabric/natsfabric/status"
 )
 

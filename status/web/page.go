@@ -13,7 +13,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/natsfabric/natsfabric/internal/statuswatch"
+	"github.com/natsfabric/natsfabric/internal/ops/statuswatch"
 	"github.com/natsfabric/natsfabric/status"
 )
 

@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/statuswatch"
+	"github.com/natsfabric/natsfabric/internal/ops/statuswatch"
 	"github.com/natsfabric/natsfabric/status"
 )
 

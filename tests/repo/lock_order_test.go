@@ -18,7 +18,7 @@ import (
 )
 
 // lockOrderPackages are the packages whose locks appear in the lock order in fabric/transport.go.
-var lockOrderPackages = []string{"fabric", "internal/publish", "internal/intake", "internal/mail", "internal/call", "internal/conn"}
+var lockOrderPackages = []string{"fabric", "internal/messaging/publish", "internal/messaging/intake", "internal/messaging/mail", "internal/messaging/call", "internal/nats/conn"}
 
 // mutexFields returns the mutexes that the structs of a file have, as Type.field.
 func mutexFields(f checkout.GoFile) (all []string) {

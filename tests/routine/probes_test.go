@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/pause"
 )
 
 // The handlers of the table are quick and have idle workers. So its calls are hardly ever queued

@@ -7,9 +7,9 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/nats/replicas"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/memcluster"
-	"github.com/natsfabric/natsfabric/internal/replicas"
 )
 
 // These tests check what replicas.CheckLeader assumes of nats-server.

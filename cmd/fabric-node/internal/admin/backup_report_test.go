@@ -11,8 +11,8 @@ import (
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
-	"github.com/natsfabric/natsfabric/internal/backup"
-	"github.com/natsfabric/natsfabric/internal/jsapi"
+	"github.com/natsfabric/natsfabric/internal/nats/jsapi"
+	"github.com/natsfabric/natsfabric/internal/ops/backup"
 )
 
 func TestHintsOfBackupErrors(t *testing.T) {

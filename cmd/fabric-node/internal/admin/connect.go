@@ -10,8 +10,8 @@ import (
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/backup"
-	"github.com/natsfabric/natsfabric/internal/streamcopy"
+	"github.com/natsfabric/natsfabric/internal/nats/streamcopy"
+	"github.com/natsfabric/natsfabric/internal/ops/backup"
 	"github.com/natsfabric/natsfabric/status"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
-	"github.com/natsfabric/natsfabric/internal/backup"
-	"github.com/natsfabric/natsfabric/internal/streamcopy"
+	"github.com/natsfabric/natsfabric/internal/nats/streamcopy"
+	"github.com/natsfabric/natsfabric/internal/ops/backup"
 )
 
 type restoreFlags struct {

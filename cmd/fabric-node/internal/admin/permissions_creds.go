@@ -8,7 +8,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/smallfile"
+	"github.com/natsfabric/natsfabric/internal/base/smallfile"
 )
 
 // signingFlags say which key signs a user.

@@ -16,7 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/events"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/base/pause"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
 )
 
 // A LeaseBound is the longest time for which a crashed process can keep what it holds. It is a

@@ -5,7 +5,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/natsfabric/natsfabric/internal/address"
+	"github.com/natsfabric/natsfabric/internal/nats/address"
 )
 
 // Redact hides everything in a text that may be a secret: the known secrets of this invocation, and the

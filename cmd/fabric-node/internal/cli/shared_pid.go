@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
 	"github.com/natsfabric/natsfabric/internal/names"
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 // pidSuffixLen is the number of random characters that distinguish processes with the same FABRIC_ID.

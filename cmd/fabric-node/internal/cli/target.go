@@ -8,9 +8,9 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/fabric/login"
-	"github.com/natsfabric/natsfabric/internal/address"
-	"github.com/natsfabric/natsfabric/internal/advice"
-	"github.com/natsfabric/natsfabric/internal/smallfile"
+	"github.com/natsfabric/natsfabric/internal/base/advice"
+	"github.com/natsfabric/natsfabric/internal/base/smallfile"
+	"github.com/natsfabric/natsfabric/internal/nats/address"
 )
 
 // Target returns the fabric and the server of this invocation, whether flags, variables or defaults chose them.

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/replicas"
+	"github.com/natsfabric/natsfabric/internal/nats/replicas"
 )
 
 const (

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/natsfabric/natsfabric/internal/advice"
-	"github.com/natsfabric/natsfabric/internal/consumerecord"
+	"github.com/natsfabric/natsfabric/internal/base/advice"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/status"
 )

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/lease"
-	"github.com/natsfabric/natsfabric/internal/replicas"
+	"github.com/natsfabric/natsfabric/internal/nats/replicas"
 )
 
 // adviseLease advises a lease that outlasts an election among the servers, if a process has a

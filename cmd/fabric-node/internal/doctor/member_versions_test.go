@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/natsfabric/natsfabric/internal/advice"
-	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/base/advice"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
 )
 
 func TestUpdateText(t *testing.T) {

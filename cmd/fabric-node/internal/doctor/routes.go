@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/natsfabric/natsfabric/internal/replicas"
+	"github.com/natsfabric/natsfabric/internal/nats/replicas"
 )
 
 // routesTimeout limits the wait for the servers' lists of routes, because one of them may be frozen.

@@ -5,9 +5,9 @@ import (
 	"errors"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/bucketcheck"
+	"github.com/natsfabric/natsfabric/internal/coordination/bucketcheck"
 	"github.com/natsfabric/natsfabric/internal/kv"
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 // singleBucket reports whether all members that the doctor can reach use its bucket. If not, the

@@ -13,10 +13,10 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/bucketcheck"
+	"github.com/natsfabric/natsfabric/internal/coordination/bucketcheck"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 // The doctor reaches a member's messages, and reads the bucket either from the member's JetStream or from another.

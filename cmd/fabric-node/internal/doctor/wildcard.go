@@ -6,7 +6,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/internal/names"
-	"github.com/natsfabric/natsfabric/internal/wire"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 // checkWildcardSubscribers reports a subscriber or stream that receives the messages to every PID.

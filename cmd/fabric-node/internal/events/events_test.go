@@ -10,7 +10,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/events"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/advice"
+	"github.com/natsfabric/natsfabric/internal/base/advice"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/events"
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/wake"
+	"github.com/natsfabric/natsfabric/internal/base/wake"
 )
 
 // A sharePrinter prints the changes of this instance's share, as cluster-test does or as JSON. Printing the

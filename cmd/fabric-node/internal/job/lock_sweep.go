@@ -4,10 +4,10 @@ import (
 	"context"
 	"sync"
 
-	"github.com/natsfabric/natsfabric/internal/bucketkey"
-	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/lockrecord"
-	"github.com/natsfabric/natsfabric/internal/locksweep"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/locksweep"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/lockrecord"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // startLockSweep removes abandoned locks while the command runs, because the fabric may have no process

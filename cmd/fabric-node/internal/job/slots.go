@@ -8,9 +8,9 @@ import (
 
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/electionrecord"
-	"github.com/natsfabric/natsfabric/internal/inside"
-	"github.com/natsfabric/natsfabric/internal/roster"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/electionrecord"
+	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 )
 
 // spareCampaigners is how many waiting processes campaign in addition to one for each slot. They make sure that a slot

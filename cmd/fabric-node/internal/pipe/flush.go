@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
 )
 
 // flush waits up to --timeout for the reliable and large messages in flight, which Leave would

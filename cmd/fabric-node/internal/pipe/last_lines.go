@@ -8,7 +8,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
 )
 
 // Commands run in the background, so a release or the program's exit could overtake them. This file

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
 )
 
 // leaseCounts counts grants by their lease. Thousands of grants share one or two leases, so the

@@ -15,7 +15,7 @@ import (
 	"syscall"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
-	"github.com/natsfabric/natsfabric/internal/advice"
+	"github.com/natsfabric/natsfabric/internal/base/advice"
 )
 
 // CheckExecutable returns an error if the program or its interpreter cannot be found. Call it first, so that a typo is

@@ -14,7 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cmdtest"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/election"
-	"github.com/natsfabric/natsfabric/internal/work"
+	"github.com/natsfabric/natsfabric/internal/coordination/work"
 )
 
 // short is a limit that a test waits for, and long one that must not pass.

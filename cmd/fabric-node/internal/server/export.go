@@ -11,8 +11,8 @@ import (
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
-	"github.com/natsfabric/natsfabric/internal/atomicfile"
-	"github.com/natsfabric/natsfabric/internal/servercreds"
+	"github.com/natsfabric/natsfabric/internal/base/atomicfile"
+	"github.com/natsfabric/natsfabric/internal/nats/servercreds"
 )
 
 func newExport(a *cli.App) *cobra.Command {

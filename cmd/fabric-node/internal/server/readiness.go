@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/embedded"
-	"github.com/natsfabric/natsfabric/internal/pause"
+	"github.com/natsfabric/natsfabric/internal/base/pause"
 )
 
 const (

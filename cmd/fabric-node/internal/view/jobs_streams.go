@@ -9,7 +9,7 @@ import (
 	"github.com/jedib0t/go-pretty/v6/text"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
-	"github.com/natsfabric/natsfabric/internal/advice"
+	"github.com/natsfabric/natsfabric/internal/base/advice"
 	"github.com/natsfabric/natsfabric/status"
 )
 

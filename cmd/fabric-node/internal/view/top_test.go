@@ -7,7 +7,7 @@ import (
 
 	"github.com/jedib0t/go-pretty/v6/text"
 
-	"github.com/natsfabric/natsfabric/internal/statuswatch"
+	"github.com/natsfabric/natsfabric/internal/ops/statuswatch"
 	"github.com/natsfabric/natsfabric/status"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cmdtest"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
-	"github.com/natsfabric/natsfabric/internal/lease"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 

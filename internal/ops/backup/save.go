@@ -1,0 +1,68 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/natsfabric/natsfabric/internal/nats/streamcopy"
+)
+
+// A Source is a fabric to back up.
+type Source struct {
+	// Client must not reconnect, because a server that has crashed may use sequences a second time.
+	Client streamcopy.Client
+	Bucket string
+
+	Extra   []string // streams to copy beside the fabric's own and those of its consumer groups
+	Omit    []string // streams of consumer groups to leave out
+	Release string   // of this program
+	Warn    Printf
+}
+
+// Save writes a backup to w, while the fabric may be running. It changes nothing on the servers,
+// except that it uses one temporary consumer at a time. It waits for leaders until ctx ends, and
+// reports its progress to package progress.
+func (src Source) Save(ctx context.Context, w io.Writer) (*Manifest, error) {
+	if err := src.CheckNames(); err != nil {
+		return nil, err
+	}
+	account, err := readAccount(ctx, src.Client)
+	if err != nil {
+		return nil, err
+	}
+
+	// A group or the first mailbox can appear during the copy, with progress in the copied bucket.
+	// Its streams are then added, and the passes repeated.
+	file := newFileWriter(w)
+	chosen := newSelection(src)
+	var order copyOrder
+	for {
+		grew, err := chosen.update(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if !grew {
+			break
+		}
+
+		order = newCopyOrder(chosen.manifest.Streams, chosen.inputs)
+		for _, s := range order.passes() {
+			if err := catchUp(ctx, src, file, s); err != nil {
+				return nil, fmt.Errorf("stream %s: %w", s.Name, err)
+			}
+		}
+	}
+
+	chosen.warnOfAbsentStreams()
+	if order.cycle != "" {
+		src.Warn("the messages of stream %s lead back to it through other streams, so no order of copying is safe; "+
+			"a restore can skip or repeat some, unless that work was stopped during the backup", order.cycle)
+	}
+	warnOfSmallTier(account, order.originsFirst, src.Warn)
+	if !canRestore(account) {
+		src.Warn("these servers are too old for this file, because %v; upgrade them, or see docs/reference/backups.md", ErrOldServer)
+	}
+	chosen.manifest.Streams = order.originsFirst
+	return chosen.manifest, file.finish(chosen.manifest)
+}

@@ -1,0 +1,244 @@
+package statuswatch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/base/pause"
+	"github.com/natsfabric/natsfabric/status"
+)
+
+const (
+	// maxEvents limits the events that a History keeps.
+	maxEvents = 5000
+	// maxStoredObjects limits the snapshots that are kept while no recorder is known. It counts the
+	// members, elections and groups in all of them together, and corresponds to about 50 MB.
+	maxStoredObjects = 50_000
+	// recorderPollInterval is how often a watcher checks whether a recorder has been created.
+	recorderPollInterval = 5 * time.Minute
+	// maxRecorderMisses is how many times a watcher retries, once a second, when a known recorder stops
+	// responding. The recorder has no responder while the servers start.
+	maxRecorderMisses = 60
+)
+
+// A History holds the events of the last hour. They come from the fabric's recorder or, if there is none,
+// from the snapshots that the watcher has seen.
+type History struct {
+	From     time.Time // the history is complete from this time on
+	Recorded bool
+	Events   []status.Event // the oldest first; never modified
+	First    uint64         // the running number of Events[0]
+
+	snapshots []*status.Fabric
+}
+
+// add appends events, and drops the oldest ones that exceed the age or count limit.
+func (h History) add(events ...status.Event) History {
+	all := append(h.Events[:len(h.Events):len(h.Events)], events...)
+	for i := len(h.Events); i < len(all); i++ {
+		all[i].Group = nil // groups are large, and At returns them on demand
+	}
+	drop := max(0, len(all)-maxEvents)
+	for drop < len(all) && time.Since(all[drop].Time) > 2*Window {
+		drop++
+	}
+	h.Events, h.First = all[drop:], h.First+uint64(drop)
+	return h
+}
+
+// reset returns an empty history. Its numbering skips ahead of h's, so that viewers notice the reset.
+func (h History) reset() History { return History{First: h.First + uint64(len(h.Events)) + 1} }
+
+// Span returns the length of the timeline that ends at end: an hour, or less if the history is shorter.
+func (h History) Span(end time.Time) time.Duration {
+	return min(Window, max(5*time.Minute, end.Sub(h.From).Truncate(time.Minute)+time.Minute))
+}
+
+// followRecorder keeps the history up to date from the recorder until ctx is canceled.
+func (w *Watcher) followRecorder(ctx context.Context) {
+	for ctx.Err() == nil {
+		err := w.loadAndFollow(ctx, time.Now().Add(-Window))
+		if errors.Is(err, status.ErrNoHistory) {
+			w.recorderMisses++
+			if !w.history.Get().Recorded || w.recorderMisses > maxRecorderMisses {
+				w.history.Update(func(h History) (History, bool) { return h.reset(), h.Recorded }) // recordLocally takes over
+				pause.For(ctx, recorderPollInterval)
+				continue
+			}
+		}
+		w.cfg.Logger.Debug("cannot read the history", "err", err)
+		pause.For(ctx, retryDelay)
+	}
+}
+
+// loadAndFollow loads the events since a time, and then appends new ones as they happen. It returns nil
+// when a lease lapse is recorded. A lapse can change earlier events, so the caller must load the history
+// again.
+func (w *Watcher) loadAndFollow(ctx context.Context, since time.Time) error {
+	cfg, from := w.cfg.Fabric, since
+	_, err := status.At(ctx, since, cfg)
+	known := err == nil
+	var events []status.Event
+	type key struct {
+		time time.Time
+		text string
+	}
+	have := map[key]bool{}
+	for ev, err := range status.History(ctx, since, cfg) {
+		if err != nil {
+			return err
+		}
+		if !known { // the recorder began with this event
+			from, known = ev.Time, true
+		}
+		if !ev.Unsettled {
+			events, have[key{ev.Time, ev.Text}] = append(events, ev), true
+		}
+	}
+	if !known {
+		from = time.Now()
+	}
+	w.recorderMisses = 0
+	w.history.Update(func(h History) (History, bool) { // the recorder's events replace those derived from snapshots
+		h = h.reset()
+		h.From, h.Recorded = from, true
+		return h.add(events...), true
+	})
+	cfg.Follow = true
+	for ev, err := range status.History(ctx, since, cfg) {
+		switch {
+		case err != nil:
+			return err
+		case have[key{ev.Time, ev.Text}]:
+		case ev.Type == status.Lapsed:
+			return nil
+		default:
+			w.history.Update(func(h History) (History, bool) { return h.add(ev), true })
+		}
+	}
+	return nil
+}
+
+// recordLocally adds the snapshot now to the history if no recorder is known. before is the
+// previous snapshot, or nil if the watch has just started.
+func (w *Watcher) recordLocally(before, now *status.Fabric) {
+	w.history.Update(func(h History) (History, bool) {
+		if h.Recorded {
+			return h, false
+		}
+		if before == nil && len(h.snapshots) > 0 && now.Time.Sub(h.snapshots[len(h.snapshots)-1].Time) > lingerDelay {
+			h = h.reset() // the watcher was paused, so the history has a hole
+		}
+		if h.From.IsZero() {
+			h.From = now.Time
+		}
+		if before == nil && len(h.snapshots) > 0 {
+			before = h.snapshots[len(h.snapshots)-1]
+		}
+		var events []status.Event
+		if before != nil {
+			if events = diffEvents(before, now); len(events) == 0 && before.Epoch == now.Epoch && slices.EqualFunc(before.Groups, now.Groups, sameGroup) {
+				return h, false
+			}
+		}
+		h.snapshots = append(h.snapshots[:len(h.snapshots):len(h.snapshots)], now)
+		for total := 0; ; total = 0 {
+			for _, f := range h.snapshots {
+				total += len(f.Members) + len(f.Elections) + len(f.Groups) + 10
+			}
+			if len(h.snapshots) == 1 || total <= maxStoredObjects && now.Time.Sub(h.snapshots[1].Time) < Window {
+				break
+			}
+			h.snapshots = h.snapshots[1:]
+			h.From = h.snapshots[0].Time
+		}
+		return h.add(events...), true
+	})
+}
+
+func sameGroup(a, b status.Group) bool { return a.Name == b.Name && a.Epoch == b.Epoch }
+
+// At returns the state of the fabric at a past moment.
+//
+// A watcher looks for a recorder only while it has viewers. Until it has found one, At prefers the
+// snapshots in memory, which also work during an outage, and asks the recorder for earlier moments.
+func (w *Watcher) At(ctx context.Context, moment time.Time) (*status.Fabric, error) {
+	h := w.history.Get()
+	if h.Recorded {
+		return status.At(ctx, moment, w.cfg.Fabric)
+	}
+	for _, f := range slices.Backward(h.snapshots) {
+		if !f.Time.After(moment) {
+			then := *f
+			then.Time, then.Mail, then.Problems, then.DeadLetters = moment, []status.Mail{}, []status.Problem{}, 0
+			then.Locks = status.Locks{Busiest: []status.Lock{}}
+			then.Members = slices.Clone(f.Members)
+			for i := range then.Members {
+				then.Members[i].Vitals, then.Members[i].Silent, then.Members[i].Mail = nil, false, 0
+			}
+			return &then, nil
+		}
+	}
+	return status.At(ctx, moment, w.cfg.Fabric)
+}
+
+// diffEvents derives events from the differences between two snapshots.
+func diffEvents(before, now *status.Fabric) (events []status.Event) {
+	add := func(kind status.EventKind, e status.Event, format string, args ...any) {
+		e.Type, e.Time, e.Text = kind, now.Time, fmt.Sprintf(format, args...)
+		events = append(events, e)
+	}
+	incarnations := map[string]uint64{}
+	for _, m := range now.Members {
+		incarnations[string(m.PID)] = m.Incarnation
+	}
+	gone := map[string]status.Departure{}
+	for _, d := range now.Gone {
+		gone[string(d.PID)] = d
+	}
+	was := map[string]uint64{}
+	for _, m := range before.Members {
+		was[string(m.PID)] = m.Incarnation
+		if incarnations[string(m.PID)] == m.Incarnation {
+			continue
+		}
+		e := status.Event{PID: m.PID, Incarnation: m.Incarnation, Host: m.Host}
+		d, known := gone[string(m.PID)]
+		switch {
+		case known && d.Failed:
+			e.Reason = d.Reason
+			add(status.Failed, e, "%s failed: %s", m.PID, d.Reason)
+		default:
+			add(status.Left, e, "%s left", m.PID)
+		}
+	}
+	for _, m := range now.Members {
+		if was[string(m.PID)] != m.Incarnation {
+			add(status.Joined, status.Event{PID: m.PID, Incarnation: m.Incarnation, Host: m.Host}, "%s joined on %s", m.PID, m.Host)
+		}
+	}
+	led := map[string]status.Election{}
+	for _, e := range before.Elections {
+		led[e.Name] = e
+	}
+	for _, e := range now.Elections {
+		old := led[e.Name]
+		if e.PID == old.PID && e.Token == old.Token {
+			continue
+		}
+		event := status.Event{PID: e.PID, Name: e.Name, Term: e.Term, Token: e.Token, Before: old.PID}
+		switch {
+		case e.Job || e.Seat:
+		case e.PID == "":
+			add(status.Leader, event, "%s has no leader", e.Name)
+		case old.PID != "" && old.PID != e.PID:
+			add(status.Leader, event, "%s leads %s, term %d, after %s", e.PID, e.Name, e.Term, old.PID)
+		default:
+			add(status.Leader, event, "%s leads %s, term %d", e.PID, e.Name, e.Term)
+		}
+	}
+	return events
+}

@@ -1,0 +1,41 @@
+package wire
+
+import (
+	"encoding/binary"
+
+	"github.com/natsfabric/natsfabric/internal/protocol/window"
+)
+
+// A window.State is encoded as a byte of flags and five uvarints: Acked, Grant.Seq, Grant.Bytes,
+// MaxOutOfOrder and Probe.
+const (
+	statePaused  = 1
+	stateResumed = 2
+)
+
+// AppendState appends the state of a link's receiver.
+func AppendState(b []byte, st window.State) []byte {
+	flags := byte(0)
+	if st.Paused {
+		flags |= statePaused
+	}
+	if st.Resumed {
+		flags |= stateResumed
+	}
+	b = append(b, flags)
+	for _, n := range [...]uint64{st.Acked, st.Grant.Seq, st.Grant.Bytes, st.MaxOutOfOrder, st.Probe} {
+		b = binary.AppendUvarint(b, n)
+	}
+	return b
+}
+
+// ParseState parses what AppendState wrote.
+func ParseState(b []byte) (st window.State, ok bool) {
+	r := NewFrameReader(b)
+	flags := r.readByte()
+	st = window.State{Paused: flags&statePaused != 0, Resumed: flags&stateResumed != 0}
+	for _, n := range [...]*uint64{&st.Acked, &st.Grant.Seq, &st.Grant.Bytes, &st.MaxOutOfOrder, &st.Probe} {
+		*n = r.readUvarint()
+	}
+	return st, !r.Bad && r.Left() == 0 && flags&^(statePaused|stateResumed) == 0
+}
