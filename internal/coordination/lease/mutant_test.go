@@ -266,4 +266,4 @@ var mutants = []natstest.Mutant{
 		`json:"lease_ms"`, `json:"lease"`, suite("internal/coordination/lease", "TestGolden")),
 }
 
-func TestMutants(t *testing.T) { natstest.Mutants(t, "../..", *mutate, mutants) }
+func TestMutants(t *testing.T) { natstest.Mutants(t, "../../..", *mutate, mutants) }

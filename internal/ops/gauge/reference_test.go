@@ -54,7 +54,7 @@ func reference() string {
 }
 
 func TestReferenceIsCurrent(t *testing.T) {
-	path, want := filepath.Join("..", "..", "docs", "reference", "metrics.md"), reference()
+	path, want := filepath.Join("..", "..", "..", "docs", "reference", "metrics.md"), reference()
 	if *update {
 		if err := os.WriteFile(path, []byte(want), 0o600); err != nil {
 			t.Fatal(err)
