@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/consume"
@@ -114,19 +115,40 @@ func TestReadsDuringAHandover(t *testing.T) {
 // publicReads sets up each feature on n, and returns the calls that only read the bucket.
 // TestReadsWithoutALeader also has those that wait for their turn.
 func publicReads(t *testing.T, n *fabric.Node) map[string]func(context.Context) error {
-	cell := &outageCell{t: t, a: n}
-	natstest.Check(t, runOnce(t.Context(), n, noWork))
-	job := cell.election()
+	background := func(f func(context.Context)) {
+		done := natstest.Go(func() bool { f(t.Context()); return true })
+		t.Cleanup(func() { <-done })
+	}
+
+	job := natstest.Must(election.New(n, election.Config{Name: "work"}))(t)
+	natstest.Must(job.Once(t.Context(), time.Hour, func(context.Context, *election.Term) error { return nil }))(t)
 	leaders := natstest.Must(election.New(n, election.Config{Name: "leaders"}))(t)
 	term := natstest.Must(leaders.Campaign(t.Context()))(t)
-	task := cell.task()
-	values := outageGroup
+
+	work := balance.Config{Group: "work", Partitions: 1, Mode: balance.StrictIndex, OnRevoke: func(context.Context, []int) {}}
+	tasks := make(chan *balance.Task, 1)
+	background(func(ctx context.Context) {
+		balance.Run(ctx, n, work, func(ctx context.Context, task *balance.Task) error {
+			select {
+			case tasks <- task:
+			default: // only the first task is needed
+			}
+			<-ctx.Done()
+			return nil
+		})
+	})
+	task := natstest.Await(t, "the task", tasks)
+	values := work
 	values.Group = "values"
 	group := natstest.Must(balance.Join(t.Context(), n, values))(t)
-	cell.stream()
+
+	js := natstest.Must(n.JetStream(t.Context()))(t)
+	t.Cleanup(js.Conn().Close)
+	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "WORK", Subjects: []string{"work.>"}})
+	natstest.Must(js.Publish(t.Context(), "work.ada", nil))(t)
 	consumer := consume.Config{Stream: "WORK", Group: "consumers", KeyToken: 2}
 	member := natstest.Must(consume.Join(t.Context(), n, consumer))(t)
-	cell.background(func(ctx context.Context) {
+	background(func(ctx context.Context) {
 		member.Handle(ctx, func(context.Context, *consume.Message) error { return nil })
 	})
 	of := status.Config{Node: n}
