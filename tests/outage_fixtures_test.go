@@ -17,8 +17,6 @@ import (
 
 // This file sets up what the calls in outageRows need.
 
-func errorOf[T any](_ T, err error) error { return err }
-
 func errorOfBegin(_ election.Run, _ bool, err error) error { return err }
 
 func firstError[T any](seq iter.Seq2[T, error]) error {

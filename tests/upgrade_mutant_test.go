@@ -3,17 +3,10 @@
 package tests
 
 import (
-	"flag"
 	"testing"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
-
-// These mutants change the wire format and the stored records. A fabric that runs only this build does not
-// notice them, but one with members of the previous release must:
-//
-//	go test ./tests -run UpgradeMutants -mutate -v -timeout 30m
-var mutate = flag.Bool("mutate", false, "run the broken variants of TestUpgradeMutants")
 
 var (
 	mixedMessages = natstest.Suite{Pkg: "./tests", Run: "TestMixedMessages"}
@@ -41,4 +34,9 @@ var upgradeMutants = []natstest.Mutant{
 
 // TestUpgradeMutants checks that the tests detect changes that would break a member of the previous
 // release. Without -mutate, it only checks that the mutants still match the source.
+//
+// The mutants change the wire format and the stored records. A fabric that runs only this build
+// does not notice them, but one with members of the previous release must:
+//
+//	go test ./tests -run UpgradeMutants -mutate -v -timeout 30m
 func TestUpgradeMutants(t *testing.T) { natstest.Mutants(t, root, *mutate, upgradeMutants) }
