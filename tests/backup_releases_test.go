@@ -14,6 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/base/atomicfile"
 	"github.com/natsfabric/natsfabric/internal/nats/streamcopy"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 	"github.com/natsfabric/natsfabric/internal/ops/backup"
 )
 
@@ -37,7 +38,7 @@ func TestStoresOfEarlierReleasesBackedUp(t *testing.T) {
 		var saved bytes.Buffer
 		natstest.BubbleAt(t, facts.At.Add(time.Minute), dir, func(t *testing.T, s *natstest.Server) {
 			src := backup.Source{Client: streamcopy.Client{Conn: s.Connect()}, Bucket: "fab_t_production", Release: "(devel)", Warn: t.Errorf}
-			natstest.Must(src.Save(natstest.Within(t, waitTimeout), &saved))(t)
+			natstest.Must(src.Save(natstest.Within(t, nodetest.WaitTimeout), &saved))(t)
 		})
 		if *makeBackup != "" && file == storeFile {
 			natstest.Check(t, atomicfile.Create(*makeBackup, saved.Bytes(), 0o644))

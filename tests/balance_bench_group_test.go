@@ -20,6 +20,7 @@ import (
 	"github.com/natsfabric/natsfabric/embedded"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 var benchGroupLease = flag.Duration("balance.lease", fabric.DefaultLease, "the `lease` of the members that the benchmarks of balance measure, but for BalanceIdle")
@@ -28,7 +29,7 @@ var benchGroupLease = flag.Duration("balance.lease", fabric.DefaultLease, "the `
 // server's URL, the fabric's environment, the PID and the lease.
 const victimEnv = "NATSFABRIC_VICTIM"
 
-func init() { asChild(victimEnv, runVictim) }
+func init() { nodetest.AsChild(victimEnv, runVictim) }
 
 func runVictim(text string) error {
 	ctx, cfg := context.Background(), fabric.Config{Cluster: "t"}
@@ -49,7 +50,7 @@ func runVictim(text string) error {
 // startVictim starts a member process for the benchmark to kill, and returns once it has joined the group.
 func startVictim(b *testing.B, url, env, pid string) *childProcess {
 	b.Helper()
-	cmd := childCommand(os.Args[0], victimEnv, fmt.Sprintf("%s %s %s %d", url, env, pid, *benchGroupLease))
+	cmd := nodetest.ChildCommand(os.Args[0], victimEnv, fmt.Sprintf("%s %s %s %d", url, env, pid, *benchGroupLease))
 	in := false
 	s := spawn(b, pid, cmd, func(line []byte) { in = string(line) == "in" })
 	s.until("in the group", func() bool { return in })
@@ -110,14 +111,14 @@ func (bg *benchGroup) joinAll(system *nats.Conn, rejoin time.Duration, atOnce in
 			told = time.Now()
 			fmt.Fprintf(os.Stderr, "%s: %d of %d members have joined; %d leases ran out\n", b.Name(), first, size, bg.expiredLeases.Load())
 		}
-		natstest.Check(b, runConcurrently(min(atOnce, size-first), func(i int) error { return bg.join(first+i, system, rejoin) }))
+		natstest.Check(b, nodetest.RunConcurrently(min(atOnce, size-first), func(i int) error { return bg.join(first+i, system, rejoin) }))
 	}
 	return bg
 }
 
 // leaveAll makes the remaining members leave, so that they do not disturb the next measurement.
 func (bg *benchGroup) leaveAll() {
-	leave(bg.b, bg.nodes...)
+	nodetest.Leave(bg.b, bg.nodes...)
 	clear(bg.nodes)
 }
 
@@ -141,31 +142,22 @@ func (bg *benchGroup) join(i int, system *nats.Conn, rejoin time.Duration) error
 
 // joinFabric makes i a member of the fabric.
 func (bg *benchGroup) joinFabric(i int, system *nats.Conn) (err error) {
-	ctx, cancel := context.WithTimeout(bg.b.Context(), 2*waitTimeout)
+	ctx, cancel := context.WithTimeout(bg.b.Context(), 2*nodetest.WaitTimeout)
 	defer cancel()
-	cfg := fabric.Config{Cluster: "t", Env: bg.env, PID: numberedPID(i), URL: bg.url, Lease: bg.lease, Inbox: fabric.Inbox{Off: true}}
+	cfg := fabric.Config{Cluster: "t", Env: bg.env, PID: nodetest.NumberedPID(i), URL: bg.url, Lease: bg.lease, Inbox: fabric.Inbox{Off: true}}
 	if i < 2 {
 		cfg.System = system
 	}
 	if bg.nodes[i], err = fabric.Join(ctx, cfg); err != nil {
 		return err
 	}
-	go countExpiredLeases(bg.b.Context(), bg.nodes[i], &bg.expiredLeases)
+	go nodetest.CountExpiredLeases(bg.b.Context(), bg.nodes[i], &bg.expiredLeases)
 	return nil
-}
-
-// countExpiredLeases counts the leases that a node loses.
-func countExpiredLeases(ctx context.Context, n *fabric.Node, lapses *atomic.Int64) {
-	for e, err := range n.Events(ctx) {
-		if err == nil && e.Kind == fabric.Lost {
-			lapses.Add(1)
-		}
-	}
 }
 
 // joinGroup makes i, a member of the fabric, one of the group.
 func (bg *benchGroup) joinGroup(i int, rejoin time.Duration) (err error) {
-	ctx, cancel := context.WithTimeout(bg.b.Context(), 2*waitTimeout)
+	ctx, cancel := context.WithTimeout(bg.b.Context(), 2*nodetest.WaitTimeout)
 	defer cancel()
 	bg.group[i], err = balance.Join(ctx, bg.nodes[i], balance.Config{Group: "g", Rejoin: rejoin, OnChange: func(s balance.Share) {
 		bg.calls[i].Add(1)
@@ -192,7 +184,7 @@ func (bg *benchGroup) await(total, members int) {
 	all := bg.tally.Agreed(total, members)
 	progress := time.NewTicker(10 * time.Second)
 	defer progress.Stop()
-	deadline := time.After(4 * waitTimeout)
+	deadline := time.After(4 * nodetest.WaitTimeout)
 	for {
 		select {
 		case <-all:

@@ -20,6 +20,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // workerEnv makes the test binary run as a worker under fabric-node balance. The worker appends heartbeats
@@ -29,7 +30,7 @@ const workerEnv = "NATSFABRIC_WORKER_LOG"
 // heartbeatInterval is the time between two heartbeats of a worker.
 const heartbeatInterval = 10 * time.Millisecond
 
-func init() { asChild(workerEnv, runWorker) }
+func init() { nodetest.AsChild(workerEnv, runWorker) }
 
 func runWorker(path string) error {
 	f := must(os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600))
@@ -326,7 +327,7 @@ func TestWorkerLogFindsOverlaps(t *testing.T) {
 			beats(0, 2, "a", 1, 0, 100*ms), beats(0, 2, "b", 2, 2000*ms, 5000*ms), beats(0, 2, "a", 1, 4000*ms, 4000*ms),
 		}, 0, 0, 1, 1},
 	} {
-		path := tempFile(t, "log", []byte(strings.Join(slices.Concat(tt.lines...), "")))
+		path := nodetest.TempFile(t, "log", []byte(strings.Join(slices.Concat(tt.lines...), "")))
 		l := &heartbeatLog{t: t, path: path, runs: map[workerID]*workerRun{}}
 		overlaps, longest, which := l.overlaps()
 		if overlaps != tt.overlaps || longest != tt.longest || len(l.late) != tt.late || len(l.unfenced()) != tt.unfence {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 const broadcastReceivers = 4
@@ -74,7 +75,7 @@ func (bb *broadcastBench) round(broadcast broadcastFunc) func() {
 func (bb *broadcastBench) withFabric(mode fabric.Mode) broadcastFunc {
 	ctx := bb.b.Context()
 	for i := range broadcastReceivers {
-		n := join(bb.b, bb.server.URL(), numberedPID(i), withLease(time.Minute), func(c *fabric.Config) {
+		n := nodetest.Join(bb.b, bb.server.URL(), nodetest.NumberedPID(i), nodetest.WithLease(time.Minute), func(c *fabric.Config) {
 			c.Mailbox.On = mode == fabric.Durable
 		})
 		go n.Handle(ctx, 1, func(context.Context, *fabric.Message) ([]byte, error) {
@@ -83,7 +84,7 @@ func (bb *broadcastBench) withFabric(mode fabric.Mode) broadcastFunc {
 		})
 	}
 
-	sender := join(bb.b, bb.server.URL(), "sender", withLease(time.Minute))
+	sender := nodetest.Join(bb.b, bb.server.URL(), "sender", nodetest.WithLease(time.Minute))
 	return func(int) error {
 		return sender.SendMsg(ctx, &fabric.Message{To: fabric.Everyone, Mode: mode, Data: bb.data})
 	}
@@ -108,7 +109,7 @@ func (bb *broadcastBench) plainAcked() broadcastFunc {
 	return func(caller int) error {
 		err := nc.PublishRequest("plain", replies[caller].Subject, bb.data)
 		for i := 0; i < broadcastReceivers && err == nil; i++ {
-			_, err = replies[caller].NextMsg(waitTimeout)
+			_, err = replies[caller].NextMsg(nodetest.WaitTimeout)
 		}
 		return err
 	}

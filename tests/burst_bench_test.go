@@ -17,6 +17,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // A burst is a series of small messages from one connection to another. Each carries its number, which the
@@ -47,7 +48,7 @@ func newBurst(b *testing.B, s *natstest.Cluster, count int) *burst {
 	})
 	natstest.Check(b, err)
 	natstest.Check(b, errors.Join(sub.SetPendingLimits(-1, -1), u.rc.Flush()))
-	u.tx, u.rx = join(b, s.URL(), "tx"), join(b, s.URL(), "rx")
+	u.tx, u.rx = nodetest.Join(b, s.URL(), "tx"), nodetest.Join(b, s.URL(), "rx")
 	return u
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // BenchmarkCalls compares the ways to send and handle messages of 16 bytes with plain nats.go,
@@ -86,8 +87,8 @@ func newCallBench(b *testing.B) *callBench {
 	return &callBench{
 		b:             b,
 		ctx:           b.Context(),
-		receiver:      join(b, s.URL(), "receiver", withLease(time.Minute)),
-		sender:        join(b, s.URL(), "sender", withLease(time.Minute)),
+		receiver:      nodetest.Join(b, s.URL(), "receiver", nodetest.WithLease(time.Minute)),
+		sender:        nodetest.Join(b, s.URL(), "sender", nodetest.WithLease(time.Minute)),
 		plainSender:   s.Connect(nats.SkipSubjectValidation()),
 		plainReceiver: s.Connect(nats.SkipSubjectValidation()),
 		data:          make([]byte, 16),
@@ -144,7 +145,7 @@ func (c *callBench) sendBursts(send func() error) {
 func (c *callBench) awaitBurst() {
 	select {
 	case <-c.burstReceived:
-	case <-time.After(waitTimeout):
+	case <-time.After(nodetest.WaitTimeout):
 		c.b.Fatalf("received %d messages, want a multiple of %d", c.received.Load(), callBenchBurst)
 	}
 }
@@ -153,7 +154,7 @@ func (c *callBench) awaitBurst() {
 func (c *callBench) compareRequests(queueGroup string, request func(key string) error) {
 	natstest.Must(c.plainReceiver.QueueSubscribe("plain", queueGroup, func(m *nats.Msg) { m.Respond(m.Data) }))(c.b)
 	plain := func(string) error {
-		_, err := c.plainSender.Request("plain", c.data, waitTimeout)
+		_, err := c.plainSender.Request("plain", c.data, nodetest.WaitTimeout)
 		return err
 	}
 	natstest.Flush(c.b, c.plainReceiver)

@@ -2,19 +2,12 @@ package tests
 
 import (
 	"bytes"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/big"
-	"net"
 	"net/url"
 	"os"
 	"strings"
@@ -28,6 +21,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // An externalServer is a server that natsfabric did not configure, and the credentials for it.
@@ -47,16 +41,16 @@ func TestExternalServers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := start(t)
-			n := join(t, s.url, "a", func(c *fabric.Config) { c.NATS = s.options })
-			m := join(t, s.url, "b", func(c *fabric.Config) { c.NATS = s.options })
-			awaitView(t, n, hasMembers(2))
-			checkMessaging(t, n, m)
+			n := nodetest.Join(t, s.url, "a", func(c *fabric.Config) { c.NATS = s.options })
+			m := nodetest.Join(t, s.url, "b", func(c *fabric.Config) { c.NATS = s.options })
+			nodetest.AwaitView(t, n, nodetest.HasMembers(2))
+			nodetest.CheckMessaging(t, n, m)
 			ctx := natstest.Within(t, 2*time.Second)
-			if err := tryJoin(ctx, config(s.url, "c")); !errors.Is(err, fabric.ErrConnect) {
+			if err := nodetest.TryJoin(ctx, nodetest.Config(s.url, "c")); !errors.Is(err, fabric.ErrConnect) {
 				t.Errorf("Join without being let in: %v, want ErrConnect", err)
 			}
 			s.context["url"] = s.url
-			path := tempFile(t, "context.json", must(json.Marshal(s.context)))
+			path := nodetest.TempFile(t, "context.json", must(json.Marshal(s.context)))
 			out := run(t, fabricNode(t), "members", "-k", "t", "--context", path, "-o", "ndjson")
 			if !strings.Contains(out, `"pid":"a"`) || !strings.Contains(out, `"pid":"b"`) {
 				t.Errorf("members --context printed %s, want a and b", out)
@@ -73,7 +67,7 @@ func withUser(t *testing.T) externalServer {
 func withNkey(t *testing.T) externalServer {
 	kp := must(nkeys.CreateUser())
 	pub := must(kp.PublicKey())
-	seed := tempFile(t, "seed", must(kp.Seed()))
+	seed := nodetest.TempFile(t, "seed", must(kp.Seed()))
 	s := natstest.Start(t, func(o *server.Options) { o.Nkeys = []*server.NkeyUser{{Nkey: pub}} })
 	opt := natstest.Must(nats.NkeyOptionFromSeed(seed))(t)
 	return externalServer{s.URL(), []nats.Option{opt}, map[string]string{"nkey": seed}}
@@ -98,7 +92,7 @@ func withCreds(t *testing.T) externalServer {
 	}
 	uc := jwt.NewUserClaims(pub(user))
 
-	creds := tempFile(t, "user.creds", must(jwt.FormatUserConfig(must(uc.Encode(account)), must(user.Seed()))))
+	creds := nodetest.TempFile(t, "user.creds", must(jwt.FormatUserConfig(must(uc.Encode(account)), must(user.Seed()))))
 	s := natstest.Start(t, func(o *server.Options) {
 		o.TrustedOperators = []*jwt.OperatorClaims{oc}
 		o.SystemAccount = pub(system)
@@ -111,7 +105,7 @@ func withCreds(t *testing.T) externalServer {
 // certificates.
 func withTLS(mutual bool) func(t *testing.T) externalServer {
 	return func(t *testing.T) externalServer {
-		ca, cert, key := writeCertificates(t)
+		ca, cert, key := nodetest.WriteCertificates(t)
 		pool := x509.NewCertPool()
 		pool.AppendCertsFromPEM(must(os.ReadFile(ca)))
 		s := natstest.Start(t, withCertificate(cert, key), func(o *server.Options) {
@@ -127,32 +121,6 @@ func withTLS(mutual bool) func(t *testing.T) externalServer {
 		}
 		return st
 	}
-}
-
-// writeCertificates creates a CA and a certificate for names, or for loopback if there are none. It returns
-// the paths of the files.
-func writeCertificates(t *testing.T, names ...string) (ca, cert, key string) {
-	t.Helper()
-	caKey := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "test"}, NotAfter: time.Now().Add(time.Hour),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
-	}
-	root := must(x509.CreateCertificate(rand.Reader, template, template, &caKey.PublicKey, caKey))
-	leafKey := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
-	of := &x509.Certificate{
-		SerialNumber: big.NewInt(2), NotAfter: time.Now().Add(time.Hour), DNSNames: names,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-	}
-	if len(names) == 0 {
-		of.IPAddresses = []net.IP{net.IPv4(127, 0, 0, 1)}
-	}
-	leaf := must(x509.CreateCertificate(rand.Reader, of, template, &leafKey.PublicKey, caKey))
-	save := func(name, kind string, der []byte) string {
-		return tempFile(t, name, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
-	}
-	return save("ca.pem", "CERTIFICATE", root), save("cert.pem", "CERTIFICATE", leaf),
-		save("key.pem", "EC PRIVATE KEY", must(x509.MarshalECPrivateKey(leafKey)))
 }
 
 // TestGateways has a member in each of two clusters that are joined by a gateway.
@@ -181,12 +149,12 @@ func TestGateways(t *testing.T) {
 		urls = append(urls, s.URL())
 	}
 	one := func(c *fabric.Config) { c.Replicas = 1; c.Lease = clusterLease } // a cluster of one keeps one copy
-	a := join(t, urls[0], "a", one)
-	b := join(t, urls[1], "b", one)
-	awaitView(t, a, hasMembers(2))
-	awaitView(t, b, hasMembers(2))
-	checkMessaging(t, a, b)
-	checkMessaging(t, b, a)
+	a := nodetest.Join(t, urls[0], "a", one)
+	b := nodetest.Join(t, urls[1], "b", one)
+	nodetest.AwaitView(t, a, nodetest.HasMembers(2))
+	nodetest.AwaitView(t, b, nodetest.HasMembers(2))
+	nodetest.CheckMessaging(t, a, b)
+	nodetest.CheckMessaging(t, b, a)
 }
 
 // TestServerVersions runs real processes of the oldest supported servers, of one that
@@ -201,7 +169,7 @@ func TestServerVersions(t *testing.T) {
 			c := natstest.StartSetup(t, 3, natstest.Setup{Versions: []string{version, version, version}})
 			var log bytes.Buffer // slog's handlers write one record at a time
 			cfg := fabric.Config{Cluster: "t", PID: "probe", URL: c.URL(), Lease: clusterLease, Logger: slog.New(slog.NewTextHandler(&log, nil))}
-			err := tryJoin(natstest.Within(t, waitTimeout), cfg)
+			err := nodetest.TryJoin(natstest.Within(t, nodetest.WaitTimeout), cfg)
 			if got := errors.Is(err, fabric.ErrOldServer); got != want.refused || err != nil && !got {
 				t.Fatalf("Join = %v, want ErrOldServer %v", err, want.refused)
 			}
@@ -212,7 +180,7 @@ func TestServerVersions(t *testing.T) {
 				return
 			}
 			cr := newClusterWorkload(t, c)
-			victim := c.LeaderOf(bucket)
+			victim := c.LeaderOf(nodetest.Bucket)
 			c.Kill(victim)
 			cr.checkPropagation(c, 0)
 			c.Start(victim)
@@ -239,9 +207,9 @@ func TestMailInTiers(t *testing.T) {
 			t.Parallel()
 			url, user := natstest.Hosted(t, servers, jwt.JetStreamTieredLimits{tier: {DiskStorage: 1 << 30, Streams: 3, Consumer: -1}})
 			login := func(c *fabric.Config) { c.Lease, c.NATS = clusterLease, []nats.Option{user} }
-			a := join(t, url, "a", login)
-			b := join(t, url, "b", login, func(c *fabric.Config) { c.Mailbox.On = true })
-			checkMailDelivery(t, a, b)
+			a := nodetest.Join(t, url, "a", login)
+			b := nodetest.Join(t, url, "b", login, func(c *fabric.Config) { c.Mailbox.On = true })
+			nodetest.CheckMailDelivery(t, a, b)
 		})
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 	"github.com/natsfabric/natsfabric/lock"
 	"github.com/natsfabric/natsfabric/status"
 )
@@ -35,7 +36,7 @@ func TestReadsDuringAHandover(t *testing.T) {
 	program := fabricNode(t)
 	c := natstest.StartSetup(t, 3, natstest.Setup{Proxied: true, Config: `accounts { $SYS { users: [{user: sys, password: sys}] } }`})
 	aged := time.After(serverStartupTime)
-	n := join(t, c.URL(), "a", withLease(15*time.Second))
+	n := nodetest.Join(t, c.URL(), "a", nodetest.WithLease(15*time.Second))
 	reads := publicReads(t, n)
 	for from := range 3 { // so that a vote takes long enough to be met
 		c.Route(from, (from+1)%3).Delay(10 * time.Millisecond)
@@ -43,7 +44,7 @@ func TestReadsDuringAHandover(t *testing.T) {
 	}
 	nc := c.Connect()
 	stepDown := func() {
-		natstest.Check(t, nc.PublishRequest("$JS.API.STREAM.LEADER.STEPDOWN."+bucket, "nobody", nil))
+		natstest.Check(t, nc.PublishRequest("$JS.API.STREAM.LEADER.STEPDOWN."+nodetest.Bucket, "nobody", nil))
 	}
 	<-aged
 
@@ -73,12 +74,12 @@ func TestReadsDuringAHandover(t *testing.T) {
 			bounds.Missed("%s: %d of %d reads have timed out, want at most a third", leader, got, calls)
 		}
 	}
-	checkReads("the bucket's leader", stepDown, func() { c.LeaderOf(bucket) })
+	checkReads("the bucket's leader", stepDown, func() { c.LeaderOf(nodetest.Bucket) })
 
 	// doctor may warn, with exit code 1, but none of its checks may fail.
 	for verb, wantCodes := range map[string][]int{"status": {0}, "doctor": {0, 1}} {
 		run := func() error {
-			cmd := exec.CommandContext(natstest.Within(t, waitTimeout), program, verb, "-k", "t", "-s", c.URL())
+			cmd := exec.CommandContext(natstest.Within(t, nodetest.WaitTimeout), program, verb, "-k", "t", "-s", c.URL())
 			if out, err := cmd.CombinedOutput(); !slices.Contains(wantCodes, cmd.ProcessState.ExitCode()) {
 				return fmt.Errorf("%s: %w, want an exit code in %v:\n%s", verb, err, wantCodes, out)
 			}
@@ -96,15 +97,15 @@ func TestReadsDuringAHandover(t *testing.T) {
 				bounds.Missed("%v", err)
 			}
 			time.Sleep(300 * time.Millisecond)
-			c.LeaderOf(bucket)
+			c.LeaderOf(nodetest.Bucket)
 		}
 	}
 
 	// Only the meta leader can list the mailboxes.
-	natstest.Check(t, fabric.CreateMailboxes(t.Context(), config(c.URL(), "admin"), "b"))
-	natstest.Check(t, broadcastDurable(t.Context(), n))
-	reads["Durable broadcast"] = func(ctx context.Context) error { return broadcastDurable(ctx, n) }
-	reads["status.Read"] = func(ctx context.Context) error { return readWholeStatus(ctx, n) }
+	natstest.Check(t, fabric.CreateMailboxes(t.Context(), nodetest.Config(c.URL(), "admin"), "b"))
+	natstest.Check(t, nodetest.BroadcastDurable(t.Context(), n))
+	reads["Durable broadcast"] = func(ctx context.Context) error { return nodetest.BroadcastDurable(ctx, n) }
+	reads["status.Read"] = func(ctx context.Context) error { return nodetest.ReadWholeStatus(ctx, n) }
 	system := c.Connect(nats.UserInfo("sys", "sys"))
 	stepDownMeta := func() {
 		natstest.Check(t, system.PublishRequest("$JS.API.META.LEADER.STEPDOWN", "nobody", nil))
@@ -167,17 +168,17 @@ func publicReads(t *testing.T, n *fabric.Node) map[string]func(context.Context) 
 		"Group.Get":            func(ctx context.Context) error { return errorOf(group.Get(ctx, "k")) },
 		"Task.Get":             func(ctx context.Context) error { return errorOf(task.Get(ctx, "k")) },
 		"balance.CheckDelete": func(ctx context.Context) error {
-			return unless(balance.ErrInUse, balance.CheckDelete(ctx, n, "values"))
+			return nodetest.Unless(balance.ErrInUse, balance.CheckDelete(ctx, n, "values"))
 		},
 		"consume.ListGroups":  func(ctx context.Context) error { return errorOf(consume.ListGroups(ctx, n)) },
 		"consume.ListSkipped": func(ctx context.Context) error { return errorOf(consume.ListSkipped(ctx, n, consumer)) },
 		"consume.ReadLag":     func(ctx context.Context) error { return errorOf(consume.ReadLag(ctx, n, consumer)) },
 		"consume.PlanReset": func(ctx context.Context) error {
-			return unless(consume.ErrInUse, errorOf(consume.PlanReset(ctx, n, consumer)))
+			return nodetest.Unless(consume.ErrInUse, errorOf(consume.PlanReset(ctx, n, consumer)))
 		},
 		"status.Read":     func(ctx context.Context) error { return errorOf(status.Read(ctx, of)) },
 		"status.ReadLock": func(ctx context.Context) error { return errorOf(status.ReadLock(ctx, "work", of)) },
 		"status.At":       func(ctx context.Context) error { return errorOf(status.At(ctx, time.Now(), of)) },
-		"status.History":  func(ctx context.Context) error { return firstError(status.History(ctx, time.Time{}, of)) },
+		"status.History":  func(ctx context.Context) error { return nodetest.FirstError(status.History(ctx, time.Time{}, of)) },
 	}
 }

@@ -20,9 +20,8 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
-
-const bucket = "KV_fab_t_production"
 
 // clusterLease outlasts a change of the JetStream leader, during which the cluster accepts no writes for 4
 // to 8 s, or longer on a busy machine.
@@ -45,14 +44,14 @@ type clusterWorkload struct {
 func newClusterWorkload(t *testing.T, c *natstest.Cluster) *clusterWorkload {
 	t.Helper()
 	cr := &clusterWorkload{t: t, failed: make(chan error, 64)}
-	cr.nodes = joinMany(t, c.URL(), 5, withLease(clusterLease))
+	cr.nodes = nodetest.JoinMany(t, c.URL(), 5, nodetest.WithLease(clusterLease))
 	var ctx context.Context
 	ctx, cr.stop = context.WithCancel(t.Context())
 	t.Cleanup(func() { cr.stop(); cr.wg.Wait() })
 	for i, n := range cr.nodes {
-		awaitView(t, n, hasMembers(len(cr.nodes)))
+		nodetest.AwaitView(t, n, nodetest.HasMembers(len(cr.nodes)))
 		cr.wg.Go(func() { cr.watchMembers(ctx, n) })
-		cr.wg.Go(func() { cr.send(ctx, n, numberedPID((i+1)%len(cr.nodes))) })
+		cr.wg.Go(func() { cr.send(ctx, n, nodetest.NumberedPID((i+1)%len(cr.nodes))) })
 		cr.wg.Go(func() {
 			for range n.Messages(ctx) {
 				cr.received.Add(1)
@@ -60,7 +59,7 @@ func newClusterWorkload(t *testing.T, c *natstest.Cluster) *clusterWorkload {
 		})
 		e := natstest.Must(election.New(n, election.Config{Name: "x"}))(t)
 		cr.wg.Go(func() { cr.rotateLeadership(ctx, e) })
-		g := natstest.Must(balance.Join(natstest.Within(t, waitTimeout), n, balance.Config{Group: "g", Workers: 2}))(t)
+		g := natstest.Must(balance.Join(natstest.Within(t, nodetest.WaitTimeout), n, balance.Config{Group: "g", Workers: 2}))(t)
 		cr.wg.Go(func() { cr.watchGroup(ctx, g) })
 	}
 	return cr
@@ -131,7 +130,7 @@ func (cr *clusterWorkload) checkPropagation(c *natstest.Cluster, round int) {
 	began := time.Now()
 	value := strconv.Itoa(round)
 	n := cr.nodes[round%len(cr.nodes)]
-	if err := n.SetMeta(natstest.Within(cr.t, waitTimeout), map[string]string{"round": value}); err != nil {
+	if err := n.SetMeta(natstest.Within(cr.t, nodetest.WaitTimeout), map[string]string{"round": value}); err != nil {
 		cr.t.Fatalf("round %d: %v", round, err)
 	}
 	shown := func(v fabric.View) bool {
@@ -139,19 +138,19 @@ func (cr *clusterWorkload) checkPropagation(c *natstest.Cluster, round int) {
 	}
 	allSee := func(ok func(fabric.View) bool) {
 		for _, o := range cr.nodes {
-			awaitView(cr.t, o, ok)
+			nodetest.AwaitView(cr.t, o, ok)
 		}
 	}
 	allSee(shown)
-	guest, err := fabric.Join(natstest.Within(cr.t, waitTimeout), fabric.Config{Cluster: "t", PID: "guest", URL: c.URL(), Lease: clusterLease})
+	guest, err := fabric.Join(natstest.Within(cr.t, nodetest.WaitTimeout), fabric.Config{Cluster: "t", PID: "guest", URL: c.URL(), Lease: clusterLease})
 	if err != nil {
 		cr.t.Fatalf("round %d: a guest: %v", round, err)
 	}
-	allSee(hasMembers(len(cr.nodes) + 1))
-	if err := guest.Leave(natstest.Within(cr.t, waitTimeout)); err != nil {
+	allSee(nodetest.HasMembers(len(cr.nodes) + 1))
+	if err := guest.Leave(natstest.Within(cr.t, nodetest.WaitTimeout)); err != nil {
 		cr.t.Errorf("round %d: the guest leaves: %v", round, err)
 	}
-	allSee(hasMembers(len(cr.nodes)))
+	allSee(nodetest.HasMembers(len(cr.nodes)))
 	cr.t.Logf("round %d: all is seen by all after %v; %d messages sent, %d received, %d refused; %d terms",
 		round, time.Since(began).Round(time.Millisecond), cr.sent.Load(), cr.received.Load(), cr.refused.Load(), cr.terms.Load())
 	select {
@@ -177,13 +176,13 @@ func TestServersKilled(t *testing.T) {
 	t.Parallel()
 	c := natstest.StartProcesses(t, 3)
 	cr := newClusterWorkload(t, c)
-	if got := natstest.Stream(t, natstest.JetStream(t, c.Connect()), bucket).CachedInfo().Config.Replicas; got != 3 {
+	if got := natstest.Stream(t, natstest.JetStream(t, c.Connect()), nodetest.Bucket).CachedInfo().Config.Replicas; got != 3 {
 		t.Errorf("the bucket has %d replicas, want 3 by default on a cluster", got)
 	}
 	for i := range 3 {
 		victim := i
 		if i == 0 {
-			victim = c.LeaderOf(bucket) // once, surely, the one that leads the bucket
+			victim = c.LeaderOf(nodetest.Bucket) // once, surely, the one that leads the bucket
 		}
 		c.Kill(victim)
 		cr.checkPropagation(c, i)
@@ -199,13 +198,13 @@ func TestServersKilled(t *testing.T) {
 func TestMailReplicas(t *testing.T) {
 	natstest.Slow(t)
 	c := natstest.StartCluster(t, 3)
-	join(t, c.URL(), "a", func(cfg *fabric.Config) { cfg.Replicas = 1 })
-	b := join(t, c.URL(), "b")
-	natstest.Check(t, b.SendMsg(natstest.Within(t, waitTimeout), &fabric.Message{To: "c", Mode: fabric.Durable}))
+	nodetest.Join(t, c.URL(), "a", func(cfg *fabric.Config) { cfg.Replicas = 1 })
+	b := nodetest.Join(t, c.URL(), "b")
+	natstest.Check(t, b.SendMsg(natstest.Within(t, nodetest.WaitTimeout), &fabric.Message{To: "c", Mode: fabric.Durable}))
 	js := natstest.JetStream(t, c.Connect())
 	copies := func() (all [4]int) {
 		t.Helper()
-		for i, name := range []string{bucket, "fab_t_production_mail", "fab_t_production_dead", "fab_t_production_history"} {
+		for i, name := range []string{nodetest.Bucket, "fab_t_production_mail", "fab_t_production_dead", "fab_t_production_history"} {
 			all[i] = natstest.Stream(t, js, name).CachedInfo().Config.Replicas
 		}
 		return all
@@ -213,7 +212,7 @@ func TestMailReplicas(t *testing.T) {
 	if got := copies(); got != [4]int{1, 1, 1, 1} {
 		t.Errorf("replicas %v, want 1 of each", got)
 	}
-	more := natstest.Stream(t, js, bucket).CachedInfo().Config
+	more := natstest.Stream(t, js, nodetest.Bucket).CachedInfo().Config
 	more.Replicas = 3
 	natstest.UpdateStream(t, js, more)
 	awaitDiagnosis(t, c.URL(), "fabric", "history", "identity", "mail") // fabric: the message waits for c
@@ -222,15 +221,15 @@ func TestMailReplicas(t *testing.T) {
 		changes int
 		want    [4]int
 	}{{true, 3, [4]int{3, 1, 1, 1}}, {false, 3, [4]int{3, 3, 3, 3}}, {false, 0, [4]int{3, 3, 3, 3}}} {
-		changes, err := fabric.Repair(natstest.Within(t, waitTimeout), fabric.Config{Cluster: "t", URL: c.URL()}, 3, run.dry)
+		changes, err := fabric.Repair(natstest.Within(t, nodetest.WaitTimeout), fabric.Config{Cluster: "t", URL: c.URL()}, 3, run.dry)
 		if got := copies(); err != nil || len(changes) != run.changes || got != run.want {
 			t.Errorf("Repair (dry %v) = %v, %v, and there are %v replicas; want %d changes and %v", run.dry, changes, err, got, run.changes, run.want)
 		}
 	}
 	awaitDiagnosis(t, c.URL(), "fabric", "identity")
 	c.Kill(c.LeaderOf("fab_t_production_mail"))
-	late := join(t, c.URL(), "c", func(cfg *fabric.Config) { cfg.Mailbox.On = true })
-	if m, err := late.Receive(natstest.Within(t, waitTimeout)); err != nil || m.From != "b" {
+	late := nodetest.Join(t, c.URL(), "c", func(cfg *fabric.Config) { cfg.Mailbox.On = true })
+	if m, err := late.Receive(natstest.Within(t, nodetest.WaitTimeout)); err != nil || m.From != "b" {
 		t.Errorf("without the server that led the mail: %v, %v", m, err)
 	}
 }
@@ -243,9 +242,9 @@ func joinError(t *testing.T, cfg fabric.Config) error {
 	t.Helper()
 	cfg.Cluster, cfg.PID = "t", "a"
 	began := time.Now()
-	n, err := fabric.Join(natstest.Within(t, waitTimeout), cfg)
+	n, err := fabric.Join(natstest.Within(t, nodetest.WaitTimeout), cfg)
 	if err == nil {
-		leave(t, n)
+		nodetest.Leave(t, n)
 		t.Fatal("Join succeeded")
 	}
 	if took := time.Since(began); took > joinFailureTimeout {
@@ -255,7 +254,7 @@ func joinError(t *testing.T, cfg fabric.Config) error {
 }
 
 func TestNoJetStream(t *testing.T) {
-	url := startWithoutJetStream(t)
+	url := nodetest.StartWithoutJetStream(t)
 	for _, passive := range []bool{false, true} {
 		if err := joinError(t, fabric.Config{URL: url, Passive: passive}); !errors.Is(err, fabric.ErrNoJetStream) {
 			t.Errorf("Join (passive %t) = %v, want ErrNoJetStream", passive, err)
@@ -266,7 +265,7 @@ func TestNoJetStream(t *testing.T) {
 // TestOldServer has a responder that answers as a server from before API level 1.
 func TestOldServer(t *testing.T) {
 	for _, answer := range []string{`{"type":"io.nats.jetstream.api.v1.account_info_response","api":{"total":1,"errors":0}}`, `{"api":{"level":0}}`} {
-		url := startWithoutJetStream(t)
+		url := nodetest.StartWithoutJetStream(t)
 		natstest.Subscribe(t, natstest.Dial(t, url), "$JS.API.INFO", func(m *nats.Msg) { _ = m.Respond([]byte(answer)) })
 		err := joinError(t, fabric.Config{URL: url})
 		if !errors.Is(err, fabric.ErrOldServer) || !strings.Contains(err.Error(), "level") {
@@ -275,23 +274,11 @@ func TestOldServer(t *testing.T) {
 	}
 }
 
-// startWithoutJetStream starts a server without JetStream.
-func startWithoutJetStream(t *testing.T) string {
-	t.Helper()
-	s := natstest.Must(server.NewServer(&server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, NoSigs: true, NoLog: true}))(t)
-	s.Start()
-	t.Cleanup(func() { s.Shutdown(); s.WaitForShutdown() })
-	if !s.ReadyForConnections(waitTimeout) {
-		t.Fatal("the server is not ready")
-	}
-	return s.ClientURL()
-}
-
 // requiredSubjects are the subjects for which a member needs permission. Join must name the one that is
 // missing.
 var requiredSubjects = map[string][]string{
 	"publish": {
-		"$JS.API.INFO", "$JS.API.STREAM.INFO." + bucket, "$JS.API.STREAM.CREATE." + bucket, "$JS.API.STREAM.MSG.GET." + bucket,
+		"$JS.API.INFO", "$JS.API.STREAM.INFO." + nodetest.Bucket, "$JS.API.STREAM.CREATE." + nodetest.Bucket, "$JS.API.STREAM.MSG.GET." + nodetest.Bucket,
 		"$KV.fab_t_production.b", "$KV.fab_t_production.c.p.a", "$KV.fab_t_production.s.a", "fab.t.production.y.*.a",
 	},
 	"subscribe": {
@@ -324,7 +311,7 @@ func TestMissingPermission(t *testing.T) {
 func TestMissingPermissionLent(t *testing.T) {
 	natstest.Slow(t)
 	for subject, op := range map[string]string{
-		"fab.t.production.r.a.>": "subscribe", "fab._.*.>": "subscribe", "$JS.API.STREAM.INFO." + bucket: "publish", "$KV.fab_t_production.c.p.a": "publish",
+		"fab.t.production.r.a.>": "subscribe", "fab._.*.>": "subscribe", "$JS.API.STREAM.INFO." + nodetest.Bucket: "publish", "$KV.fab_t_production.c.p.a": "publish",
 	} {
 		nc := natstest.Dial(t, startDenying(t, op, subject), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 		err := joinError(t, fabric.Config{Conn: nc})

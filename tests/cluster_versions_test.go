@@ -12,6 +12,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 	"github.com/natsfabric/natsfabric/internal/ops/permission"
 )
 
@@ -33,7 +34,7 @@ func TestFlawsOfServers(t *testing.T) {
 			c := natstest.StartSetup(t, 1, natstest.Setup{Versions: []string{version}, Config: users})
 			var log bytes.Buffer
 			cfg := fabric.Config{Cluster: "t", PID: "a", URL: c.URL(), Logger: slog.New(slog.NewTextHandler(&log, nil))}
-			natstest.Check(t, tryJoin(natstest.Within(t, waitTimeout), cfg))
+			natstest.Check(t, nodetest.TryJoin(natstest.Within(t, nodetest.WaitTimeout), cfg))
 			doctor, _ := exec.CommandContext(t.Context(), fabricNode(t), "doctor", "-k", "t", "-s", c.URL(), "--nagios").Output()
 			_, critical, _ := strings.Cut(string(doctor), "\ncritical server: ")
 			// The freeze needs a race inside the server, which a client cannot bring about at will.
@@ -50,9 +51,9 @@ func TestFlawsOfServers(t *testing.T) {
 // bucket. It reports whether the bucket was deleted.
 func observerDeletes(t *testing.T, c *natstest.Cluster) bool {
 	eye, owner := c.Connect(nats.UserInfo("eye", "secret")), c.Connect()
-	natstest.Check(t, eye.PublishRequest("$JS.API.DIRECT.GET.fab_t_production_history", "$JS.API.STREAM.DELETE."+bucket, []byte(`{"seq":99999999}`)))
+	natstest.Check(t, eye.PublishRequest("$JS.API.DIRECT.GET.fab_t_production_history", "$JS.API.STREAM.DELETE."+nodetest.Bucket, []byte(`{"seq":99999999}`)))
 	for began := time.Now(); time.Since(began) < 3*time.Second; time.Sleep(50 * time.Millisecond) {
-		if m, err := owner.Request("$JS.API.STREAM.INFO."+bucket, nil, time.Second); err == nil && bytes.Contains(m.Data, []byte("stream not found")) {
+		if m, err := owner.Request("$JS.API.STREAM.INFO."+nodetest.Bucket, nil, time.Second); err == nil && bytes.Contains(m.Data, []byte("stream not found")) {
 			return true
 		}
 	}
@@ -64,15 +65,15 @@ func observerDeletes(t *testing.T, c *natstest.Cluster) bool {
 func TestHistoryOnOldServers(t *testing.T) {
 	natstest.Campaign(t)
 	c := natstest.StartSetup(t, 1, natstest.Setup{Versions: []string{"2.11.3"}})
-	join(t, c.URL(), "web-1")
+	nodetest.Join(t, c.URL(), "web-1")
 	history := func(args ...string) (string, error) {
 		args = append([]string{"history", "-k", "t", "-s", c.URL()}, args...)
 		out, err := exec.CommandContext(t.Context(), fabricNode(t), args...).CombinedOutput()
 		return string(out), err
 	}
-	until(t, func() error {
+	nodetest.Until(t, func() error {
 		out, err := history()
-		return errorUnless(strings.Contains(out, "web-1 joined"), "the history lacks the join: %v, %s", err, out)
+		return nodetest.ErrorUnless(strings.Contains(out, "web-1 joined"), "the history lacks the join: %v, %s", err, out)
 	})
 	out, err := history("--at", time.Now().Add(-time.Hour).Format(time.RFC3339))
 	if err == nil || !strings.Contains(out, "nothing is recorded of that time") {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // BenchmarkAfterCrash measures how long the next process takes to join after members were killed, and how long the
@@ -39,7 +40,7 @@ func BenchmarkAfterCrash(b *testing.B) {
 		b.Run(row.name, func(b *testing.B) {
 			measureOnNewServers(b, func(url string) time.Duration {
 				member := func(i int) *roleProcess {
-					a := startRole(b, roleConfig{Role: "member", URL: url, PID: numberedPID(i)})
+					a := startRole(b, roleConfig{Role: "member", URL: url, PID: nodetest.NumberedPID(i)})
 					a.await("seen", atLeast(1))
 					return a
 				}
@@ -55,16 +56,16 @@ func BenchmarkAfterCrash(b *testing.B) {
 					member(8).kill()
 				}
 				<-time.After(row.pause)
-				return timeJoin(b, url, numberedPID(row.next))
+				return timeJoin(b, url, nodetest.NumberedPID(row.next))
 			})
 		})
 	}
 	b.Run("same-pid-elsewhere", func(b *testing.B) { // the process does not end, so nothing proves its end
 		measureOnNewServers(b, func(url string) time.Duration {
 			nc := natstest.Must(nats.Connect(url))(b)
-			natstest.Must(fabric.Join(b.Context(), fabric.Config{Cluster: "t", PID: numberedPID(0), Conn: nc}))(b)
+			natstest.Must(fabric.Join(b.Context(), fabric.Config{Cluster: "t", PID: nodetest.NumberedPID(0), Conn: nc}))(b)
 			nc.Close()
-			return timeJoin(b, url, numberedPID(0))
+			return timeJoin(b, url, nodetest.NumberedPID(0))
 		})
 	})
 	b.Run("shares", func(b *testing.B) {
@@ -75,15 +76,15 @@ func BenchmarkAfterCrash(b *testing.B) {
 // timeJoin returns how long Join takes.
 func timeJoin(b *testing.B, url string, pid fabric.PID) time.Duration {
 	began := time.Now()
-	n := natstest.Must(fabric.Join(natstest.Within(b, waitTimeout), fabric.Config{Cluster: "t", PID: pid, URL: url}))(b)
-	defer leave(b, n)
+	n := natstest.Must(fabric.Join(natstest.Within(b, nodetest.WaitTimeout), fabric.Config{Cluster: "t", PID: pid, URL: url}))(b)
+	defer nodetest.Leave(b, n)
 	return time.Since(began)
 }
 
 // timeShares kills the coordinator of a fabric and its group. It returns how long the two other members take to have their
 // new shares. They send nothing, and have no system connection.
 func timeShares(b *testing.B, url string) time.Duration {
-	victim := startVictim(b, url, "crash", string(numberedPID(2)))
+	victim := startVictim(b, url, "crash", string(nodetest.NumberedPID(2)))
 	tr := newBenchGroup(b, *benchGroupLease, url, "crash", 2).joinAll(nil, 0, 1)
 	defer tr.leaveAll()
 	tr.await(3, 2)

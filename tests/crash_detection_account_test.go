@@ -8,6 +8,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // sharedEvents is the server configuration that docs/balancing.md gives for external servers.
@@ -25,18 +26,18 @@ system_account: SYS
 // the fabric's own user if its account imports them.
 func TestDisconnectsOfAnotherServer(t *testing.T) {
 	t.Parallel()
-	s := natstest.Start(t, withServerConfig(t, sharedEvents))
+	s := natstest.Start(t, nodetest.WithServerConfig(t, sharedEvents))
 	const lease = 40 * time.Second
 	own := func(c *fabric.Config) { c.Lease, c.NATS = lease, []nats.Option{nats.UserInfo("shop", "x")} }
 	for _, user := range []string{"sys", "shop"} {
 		t.Run(user, func(t *testing.T) {
 			system := natstest.Dial(t, s.URL(), nats.UserInfo(user, "x"))
 			env := func(c *fabric.Config) { c.Env = user }
-			a := join(t, s.URL(), "a", own, env, func(c *fabric.Config) { c.System = system })
+			a := nodetest.Join(t, s.URL(), "a", own, env, func(c *fabric.Config) { c.System = system })
 			// The node's connection is somebody else's to close: as a crash does.
 			nc := natstest.Dial(t, s.URL(), nats.UserInfo("shop", "x"), nats.Name("natsfabric t/"+user+" v"), nats.ReconnectBufSize(-1))
-			v := join(t, "", "v", env, func(c *fabric.Config) { c.Lease, c.Conn = lease, nc })
-			for c, err := range a.Changes(natstest.Within(t, waitTimeout)) {
+			v := nodetest.Join(t, "", "v", env, func(c *fabric.Config) { c.Lease, c.Conn = lease, nc })
+			for c, err := range a.Changes(natstest.Within(t, nodetest.WaitTimeout)) {
 				switch {
 				case err != nil:
 					t.Fatal(err)

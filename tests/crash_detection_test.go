@@ -15,13 +15,14 @@ import (
 	"github.com/natsfabric/natsfabric/embedded"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // startEmbedded starts a server in this process, with a store.
 func startEmbedded(t testing.TB) *embedded.Server {
 	t.Helper()
-	srv := natstest.Must(embedded.Start(natstest.Within(t, waitTimeout), embedded.Config{StoreDir: t.TempDir()}))(t)
-	t.Cleanup(func() { natstest.Check(t, srv.Shutdown(natstest.Within(t, waitTimeout))) })
+	srv := natstest.Must(embedded.Start(natstest.Within(t, nodetest.WaitTimeout), embedded.Config{StoreDir: t.TempDir()}))(t)
+	t.Cleanup(func() { natstest.Check(t, srv.Shutdown(natstest.Within(t, nodetest.WaitTimeout))) })
 	return srv
 }
 
@@ -41,8 +42,8 @@ func TestKilledProcessIsSeenAtOnce(t *testing.T) {
 	srv := startEmbedded(t)
 	const lease = 40 * time.Second
 	tune := func(c *fabric.Config) { c.Lease, c.System = lease, systemOf(t, srv) }
-	watch := join(t, srv.ClientURL(), "watch", tune)
-	g := natstest.Must(balance.Join(natstest.Within(t, waitTimeout), watch, balance.Config{Group: "default", Workers: 2}))(t)
+	watch := nodetest.Join(t, srv.ClientURL(), "watch", tune)
+	g := natstest.Must(balance.Join(natstest.Within(t, nodetest.WaitTimeout), watch, balance.Config{Group: "default", Workers: 2}))(t)
 	const victims = 4
 	ps := map[fabric.PID]*process{}
 	for i := range victims {
@@ -52,7 +53,7 @@ func TestKilledProcessIsSeenAtOnce(t *testing.T) {
 	}
 	total := func(want int) {
 		t.Helper()
-		for s, err := range g.Shares(natstest.Within(t, waitTimeout)) {
+		for s, err := range g.Shares(natstest.Within(t, nodetest.WaitTimeout)) {
 			if err != nil {
 				t.Fatalf("total never %d: %v", want, err)
 			}
@@ -64,7 +65,7 @@ func TestKilledProcessIsSeenAtOnce(t *testing.T) {
 	total(2 + 2*victims)
 	failures := natstest.Go(func() map[fabric.PID]fabric.Reason {
 		reasons := map[fabric.PID]fabric.Reason{}
-		for c, err := range watch.Changes(natstest.Within(t, waitTimeout)) {
+		for c, err := range watch.Changes(natstest.Within(t, nodetest.WaitTimeout)) {
 			if err == nil && c.Kind == fabric.Failed {
 				reasons[c.Member.PID] = c.Reason
 			}

@@ -19,6 +19,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 	"github.com/natsfabric/natsfabric/lock"
 )
 
@@ -39,11 +40,11 @@ func isolate(t *testing.T, c *natstest.Cluster, i int) {
 // other servers keep what they hold.
 func TestHolderOnADeposedServer(t *testing.T) {
 	natstest.Gate(t) // not parallel, because a starved machine costs healthy holders their leases
-	setup, _ := withEmbeddedServers(t, natstest.Setup{Proxied: true})
+	setup, _ := nodetest.WithEmbeddedServers(t, natstest.Setup{Proxied: true})
 	c := natstest.StartSetup(t, 3, setup)
-	leave(t, join(t, c.URL(), "setup"))
-	deposed := c.LeaderOf(bucket)
-	ctx := natstest.Within(t, 2*waitTimeout)
+	nodetest.Leave(t, nodetest.Join(t, c.URL(), "setup"))
+	deposed := c.LeaderOf(nodetest.Bucket)
+	ctx := natstest.Within(t, 2*nodetest.WaitTimeout)
 
 	// hold returns the contexts of a term and of a lock with this name, once n has both.
 	hold := func(n *fabric.Node, name string) (term, locked context.Context, err error) {
@@ -63,7 +64,7 @@ func TestHolderOnADeposedServer(t *testing.T) {
 	terms, locks := make([]context.Context, 3), make([]context.Context, 3)
 	for i := range nodes {
 		var err error
-		nodes[i] = natstest.Must(fabric.Join(ctx, config(c.URLs()[(deposed+i)%3], numberedPID(i))))(t)
+		nodes[i] = natstest.Must(fabric.Join(ctx, nodetest.Config(c.URLs()[(deposed+i)%3], nodetest.NumberedPID(i))))(t)
 		defer func() { _ = nodes[i].Leave(natstest.Within(t, time.Second)) }()
 		terms[i], locks[i], err = hold(nodes[i], fmt.Sprint("own", i))
 		natstest.Check(t, err)
@@ -71,11 +72,11 @@ func TestHolderOnADeposedServer(t *testing.T) {
 
 	termTaken := natstest.Go(func() error {
 		_, err := must(election.New(nodes[1], election.Config{Name: "own0"})).Campaign(ctx)
-		return cmp.Or(err, errorUnless(terms[0].Err() != nil, "the successor leads while the old term is valid"))
+		return cmp.Or(err, nodetest.ErrorUnless(terms[0].Err() != nil, "the successor leads while the old term is valid"))
 	})
 	lockTaken := natstest.Go(func() error {
 		_, err := must(lock.New(nodes[2], lock.Config{})).Acquire(ctx, "own0")
-		return cmp.Or(err, errorUnless(locks[0].Err() != nil, "the successor has the lock while the old holder does"))
+		return cmp.Or(err, nodetest.ErrorUnless(locks[0].Err() != nil, "the successor has the lock while the old holder does"))
 	})
 	isolate(t, c, deposed)
 	natstest.Check(t, natstest.Await(t, "the successor's term", termTaken))
@@ -96,7 +97,7 @@ func TestStaleReadWindow(t *testing.T) {
 	for _, leadsMeta := range []bool{false, true} {
 		t.Run(fmt.Sprint("meta leader ", leadsMeta), func(t *testing.T) {
 			t.Parallel()
-			setup, systemLogin := withEmbeddedServers(t, natstest.Setup{Proxied: true})
+			setup, systemLogin := nodetest.WithEmbeddedServers(t, natstest.Setup{Proxied: true})
 			c := natstest.StartSetup(t, 3, setup)
 			const deposed = 0
 			system := natstest.Dial(t, c.Addr(1), systemLogin)
@@ -116,12 +117,14 @@ func TestStaleReadWindow(t *testing.T) {
 				handLeadershipTo(t, system, "META.LEADER.STEPDOWN", deposed, func() int { return metaLeader(t, c) })
 			}
 			handLeadershipTo(t, healthy, "STREAM.LEADER.STEPDOWN.S", deposed, func() int { return c.LeaderOf("S") })
-			until(t, put("old"))
-			until(t, func() error { return errorUnless(lastValue(old) == "old", "the leader does not return the value") })
+			nodetest.Until(t, put("old"))
+			nodetest.Until(t, func() error {
+				return nodetest.ErrorUnless(lastValue(old) == "old", "the leader does not return the value")
+			})
 
 			isolate(t, c, deposed)
 			cut := time.Now()
-			until(t, put("new"))
+			nodetest.Until(t, put("new"))
 			written := time.Now()
 			lastStale := written
 			for time.Since(written) < kv.MaxStaleTime+3*time.Second {
@@ -145,7 +148,7 @@ func handLeadershipTo(t *testing.T, nc *nats.Conn, stepDown string, to int, lead
 	t.Helper()
 	for began := time.Now(); leader() != to; time.Sleep(300 * time.Millisecond) {
 		_, err := nc.Request("$JS.API."+stepDown, fmt.Appendf(nil, `{"placement":{"preferred":"n%d"}}`, to), time.Second)
-		if time.Since(began) > waitTimeout {
+		if time.Since(began) > nodetest.WaitTimeout {
 			t.Fatalf("%s does not make server %d the leader: %v", stepDown, to, err)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 const historyStream = "fab_t_production_history"
@@ -26,12 +27,12 @@ func TestDoctorOfACluster(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	c := natstest.StartProcesses(t, 3)
-	a := join(t, c.URL(), "a")
-	natstest.Check(t, a.SendMsg(natstest.Within(t, waitTimeout), &fabric.Message{To: "c", Mode: fabric.Durable}))
+	a := nodetest.Join(t, c.URL(), "a")
+	natstest.Check(t, a.SendMsg(natstest.Within(t, nodetest.WaitTimeout), &fabric.Message{To: "c", Mode: fabric.Durable}))
 	awaitDiagnosis(t, c.URL(), "fabric", "identity") // a copy may be behind for a moment
 	all := c.URL()                                   // with the one that is killed
-	c.Kill(slices.IndexFunc([]int{0, 1, 2}, func(i int) bool { return i != c.LeaderOf(bucket) && i != c.LeaderOf(historyStream) }))
-	join(t, c.URL(), "b")
+	c.Kill(slices.IndexFunc([]int{0, 1, 2}, func(i int) bool { return i != c.LeaderOf(nodetest.Bucket) && i != c.LeaderOf(historyStream) }))
+	nodetest.Join(t, c.URL(), "b")
 	if got := diagnose(t, all); slices.Contains(got, "history") { // its copy is behind, too, but only because the server is down
 		t.Errorf("found %v, want nothing about the history", got)
 	}
@@ -42,16 +43,16 @@ func TestDoctorOfACluster(t *testing.T) {
 func awaitDiagnosis(t *testing.T, url string, want ...string) {
 	t.Helper()
 	fabricNode(t) // building it takes a part of the patience otherwise
-	until(t, func() error {
+	nodetest.Until(t, func() error {
 		got := diagnose(t, url)
-		return errorUnless(slices.Equal(got, want), "found %v, want %v", got, want)
+		return nodetest.ErrorUnless(slices.Equal(got, want), "found %v, want %v", got, want)
 	})
 }
 
 // diagnose runs doctor and returns the checks that found something, each once.
 func diagnose(t *testing.T, url string) (checks []string) {
 	t.Helper()
-	out, err := exec.CommandContext(natstest.Within(t, waitTimeout), fabricNode(t), "doctor", "-k", "t", "-s", url, "-o", "json").Output()
+	out, err := exec.CommandContext(natstest.Within(t, nodetest.WaitTimeout), fabricNode(t), "doctor", "-k", "t", "-s", url, "-o", "json").Output()
 	var found struct {
 		Findings []struct{ Check, Severity, Message, Fix string }
 	}
@@ -77,7 +78,7 @@ func TestDoctorFindsALostCopy(t *testing.T) {
 	natstest.Campaign(t)
 	var dirs [3]string
 	c := natstest.StartSetup(t, 3, natstest.Setup{Disk: func(i int, dir string) { dirs[i] = dir }})
-	join(t, c.URL(), "a")
+	nodetest.Join(t, c.URL(), "a")
 	awaitDiagnosis(t, c.URL(), "identity")
 	victim := (c.LeaderOf(historyStream) + 1) % 3
 	c.Stop(victim)
@@ -90,7 +91,7 @@ func TestDoctorFindsALostCopy(t *testing.T) {
 		natstest.Check(t, errors.Join(err, os.WriteFile(block, append([]byte("cmp\x01\x10"), plain...), 0o600)))
 	}
 	c.Start(victim)
-	join(t, c.URL(), "b")
+	nodetest.Join(t, c.URL(), "b")
 	awaitDiagnosis(t, c.URL(), "history", "identity")
 	js := natstest.JetStream(t, c.Connect())
 	stream := natstest.Stream(t, js, historyStream)
@@ -114,7 +115,7 @@ func TestDoctorFindsALostCopy(t *testing.T) {
 func TestDoctorOnServersWithNamesOnly(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
-	ca, cert, key := writeCertificates(t, "localhost")
+	ca, cert, key := nodetest.WriteCertificates(t, "localhost")
 
 	ports := []int{must(natstest.FreePort()), must(natstest.FreePort())}
 	var url string
@@ -128,8 +129,8 @@ func TestDoctorOnServersWithNamesOnly(t *testing.T) {
 	}
 	nc := natstest.Dial(t, url, nats.RootCAs(ca))
 	natstest.Eventually(t, "the servers to find each other", func() bool { return len(nc.DiscoveredServers()) > 0 })
-	context := tempFile(t, "context.json", must(json.Marshal(map[string]string{"url": url, "ca": ca})))
-	out, _ := exec.CommandContext(natstest.Within(t, waitTimeout), fabricNode(t), "doctor", "-k", "t", "--context", context, "-o", "json").Output()
+	context := nodetest.TempFile(t, "context.json", must(json.Marshal(map[string]string{"url": url, "ca": ca})))
+	out, _ := exec.CommandContext(natstest.Within(t, nodetest.WaitTimeout), fabricNode(t), "doctor", "-k", "t", "--context", context, "-o", "json").Output()
 	if text := string(out); !strings.Contains(text, `"check": "server"`) || strings.Contains(text, `"check": "routes"`) {
 		t.Errorf("doctor finds something wrong with the routes:\n%s", text)
 	}

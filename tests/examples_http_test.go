@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 func freeAddr() string { return fmt.Sprint("127.0.0.1:", must(natstest.FreePort())) }
@@ -21,7 +22,7 @@ func freeAddr() string { return fmt.Sprint("127.0.0.1:", must(natstest.FreePort(
 func awaitResponse(t *testing.T, method, url, body, want string) {
 	t.Helper()
 	request := func() string {
-		req := must(http.NewRequestWithContext(natstest.Within(t, waitTimeout), method, "http://"+url, strings.NewReader(body)))
+		req := must(http.NewRequestWithContext(natstest.Within(t, nodetest.WaitTimeout), method, "http://"+url, strings.NewReader(body)))
 		res, err := http.DefaultClient.Do(req)
 		if err != nil {
 			return err.Error()
@@ -31,7 +32,7 @@ func awaitResponse(t *testing.T, method, url, body, want string) {
 		return fmt.Sprintf("%d %s", res.StatusCode, text)
 	}
 
-	deadline := time.Now().Add(waitTimeout)
+	deadline := time.Now().Add(nodetest.WaitTimeout)
 	for got := request(); !strings.HasPrefix(got, want); got = request() {
 		if time.Now().After(deadline) {
 			t.Fatalf("%s %s = %s, want %s", method, url, got, want)
@@ -51,7 +52,7 @@ func (r *gatewayReplica) start(e example) {
 	r.process = e.start("gw-"+r.user, r.addr)
 	awaitResponse(e.t, http.MethodGet, r.addr+"/users", "", "200")
 
-	ctx := natstest.Within(e.t, 5*waitTimeout)
+	ctx := natstest.Within(e.t, 5*nodetest.WaitTimeout)
 	req := must(http.NewRequestWithContext(ctx, http.MethodGet, "http://"+r.addr+"/users/"+r.user, nil))
 	res := natstest.Must(http.DefaultClient.Do(req))(e.t)
 	e.t.Cleanup(func() { res.Body.Close() })

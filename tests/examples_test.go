@@ -20,6 +20,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 	"github.com/natsfabric/natsfabric/internal/ops/permission"
 )
 
@@ -133,10 +134,10 @@ func runNightly(t *testing.T, e example) {
 		t.Errorf("the job was not done once:\n%s", said)
 	}
 
-	staging := join(t, e.url, "other", inShop, func(c *fabric.Config) { c.Env = "staging" })
+	staging := nodetest.Join(t, e.url, "other", inShop, func(c *fabric.Config) { c.Env = "staging" })
 	job := natstest.Must(election.New(staging, election.Config{Name: "nightly"}))(t)
 	diskFull := errors.New("the disk is full")
-	_, err := job.Once(natstest.Within(t, waitTimeout), 12*time.Hour, func(context.Context, *election.Term) error { return diskFull })
+	_, err := job.Once(natstest.Within(t, nodetest.WaitTimeout), 12*time.Hour, func(context.Context, *election.Term) error { return diskFull })
 	if !errors.Is(err, diskFull) {
 		t.Fatalf("Once = %v, want %v", err, diskFull)
 	}
@@ -150,14 +151,14 @@ func runNightly(t *testing.T, e example) {
 
 // A member with a user of its own answers behind TLS.
 func runSecure(t *testing.T, e example) {
-	ca, cert, key := writeCertificates(t)
+	ca, cert, key := nodetest.WriteCertificates(t)
 	users := map[fabric.PID]fabric.Role{"root": fabric.RoleAdmin, "web-1": fabric.RoleMember}
-	r := newSecuredFabric(t, fabric.Config{Cluster: "shop"}, users, permission.Shared, withCertificate(cert, key))
-	root := r.join("root", func(c *fabric.Config) { c.NATS = append(c.NATS, nats.RootCAs(ca)) })
-	e.env = []string{"NATS_URL=" + strings.Replace(r.server.URL(), "nats:", "tls:", 1), "NATS_CA=" + ca, "NATS_PASSWORD=" + r.password}
+	r := nodetest.NewSecuredFabric(t, fabric.Config{Cluster: "shop"}, users, permission.Shared, withCertificate(cert, key))
+	root := r.Join("root", func(c *fabric.Config) { c.NATS = append(c.NATS, nats.RootCAs(ca)) })
+	e.env = []string{"NATS_URL=" + strings.Replace(r.Server.URL(), "nats:", "tls:", 1), "NATS_CA=" + ca, "NATS_PASSWORD=" + r.Password}
 	member := e.start("web-1")
-	awaitView(t, root, hasMembers(2))
-	if answer, err := root.Request(natstest.Within(t, waitTimeout), "web-1", nil); err != nil || string(answer.Data) != "hello root, said web-1" {
+	nodetest.AwaitView(t, root, nodetest.HasMembers(2))
+	if answer, err := root.Request(natstest.Within(t, nodetest.WaitTimeout), "web-1", nil); err != nil || string(answer.Data) != "hello root, said web-1" {
 		t.Errorf("web-1 answers %v, %v", answer, err)
 	}
 	member.stop()
@@ -170,8 +171,8 @@ func runService(t *testing.T, e example) {
 		server := natstest.Start(t)
 		e.url = server.URL()
 		service := e.start()
-		caller := join(t, e.url, "caller", inShop)
-		ctx := natstest.Within(t, waitTimeout)
+		caller := nodetest.Join(t, e.url, "caller", inShop)
+		ctx := natstest.Within(t, nodetest.WaitTimeout)
 		reply, err := caller.Anycast(ctx, "greet", nil)
 		for errors.Is(err, fabric.ErrNoReceiver) && ctx.Err() == nil {
 			time.Sleep(10 * time.Millisecond)
@@ -183,7 +184,7 @@ func runService(t *testing.T, e example) {
 			natstest.Check(t, caller.SendMsg(ctx, &fabric.Message{To: reply.From, Mode: fabric.Reliable, Data: []byte("Ada")}))
 		}
 		natstest.Check(t, caller.Flush(ctx))
-		leave(t, caller)
+		nodetest.Leave(t, caller)
 		if outage {
 			server.Stop()
 		}
@@ -201,8 +202,8 @@ func runSendFile(t *testing.T, e example) {
 	data, inbox := make([]byte, 20<<20), t.TempDir()
 	fillLargeMessage(data, 1)
 	store := e.start("receive", "store", inbox)
-	awaitView(t, join(t, e.url, "other", inShop), hasMembers(2))
-	e.start("send", "store", tempFile(t, "backup.tar", data)).succeeds()
+	nodetest.AwaitView(t, nodetest.Join(t, e.url, "other", inShop), nodetest.HasMembers(2))
+	e.start("send", "store", nodetest.TempFile(t, "backup.tar", data)).succeeds()
 	store.stop()
 	if got, err := os.ReadFile(filepath.Join(inbox, "backup.tar")); err != nil || !bytes.Equal(got, data) {
 		t.Errorf("%d bytes arrived, %v; want the %d that were sent", len(got), err, len(data))
@@ -236,12 +237,12 @@ func runShards(t *testing.T, e example) {
 }
 
 func runWatch(t *testing.T, e example) {
-	web, prod := join(t, e.url, "web-1", inShop), tempFile(t, "prod.json", fmt.Appendf(nil, `{"url":%q}`, e.url))
+	web, prod := nodetest.Join(t, e.url, "web-1", inShop), nodetest.TempFile(t, "prod.json", fmt.Appendf(nil, `{"url":%q}`, e.url))
 	e.env = []string{"FABRIC_SERVER="} // the context names the server
 	watch := e.start(prod, "shop")
 	watch.awaitOutput("web-1: join")
 	watch.awaitOutput("these were all")
-	leave(t, web)
+	nodetest.Leave(t, web)
 	watch.awaitOutput("web-1: leave")
 	watch.stop()
 }

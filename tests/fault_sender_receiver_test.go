@@ -18,6 +18,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 const faultSize = 128 // of a message
@@ -79,7 +80,7 @@ type faultSender struct {
 // be acknowledged before it returns.
 func runFaultSender(ctx context.Context, n *fabric.Node, p roleConfig, stop <-chan struct{}) error {
 	j := newJournal(p.JournalPath)
-	if _, err := waitForView(ctx, n, hasMembers(2)); err != nil {
+	if _, err := nodetest.WaitForView(ctx, n, nodetest.HasMembers(2)); err != nil {
 		return err
 	}
 	k := &faultSender{n: n, p: p, j: j}

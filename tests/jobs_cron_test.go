@@ -15,6 +15,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 	"github.com/natsfabric/natsfabric/internal/natstest/testenv"
 	"github.com/natsfabric/natsfabric/status"
 )
@@ -50,7 +51,7 @@ func TestCronMaxLate(t *testing.T) {
 			return !j.Next.IsZero() && len(j.Runs) == runs && (runs == 0 || j.Runs[runs-1].Result() == tt.want)
 		})
 		p.signal(syscall.SIGTERM)
-		p.awaitExit(waitTimeout)
+		p.awaitExit(nodetest.WaitTimeout)
 	}
 }
 
@@ -75,7 +76,7 @@ func TestCronWithThePreviousRelease(t *testing.T) {
 			_, again := c.startCron(programs[0], line...)
 			taken(2)
 			second.signal(syscall.SIGTERM)
-			second.awaitExit(waitTimeout)
+			second.awaitExit(nodetest.WaitTimeout)
 			again(1)
 			// TERM may have stopped the second host's last run after its output. The next host rightly repeats that run.
 			done, own := c.lines("done"), taken(2)
@@ -125,14 +126,14 @@ func TestHistoryOfAJobIsSmall(t *testing.T) {
 		}
 	}
 	got, want := map[string]int{}, map[string]int{"c.p.a": 3 * 2, "c.p.b": 2, "c.e.nightly": 3*2 + 2}
-	until(t, func() error {
+	nodetest.Until(t, func() error {
 		records := natstest.Must(c.bucket.History().After(t.Context(), 1, time.Time{}))(t)
 		clear(got)
 		first := slices.IndexFunc(records, func(r kv.Past) bool { return r.Key == "c.p.a" })
 		for _, r := range records[max(first, 0):] {
 			got[r.Key]++
 		}
-		return errorUnless(got["c.p.a"] >= want["c.p.a"], "the history has %v", got)
+		return nodetest.ErrorUnless(got["c.p.a"] >= want["c.p.a"], "the history has %v", got)
 	})
 	if !maps.Equal(got, want) {
 		t.Errorf("the history has %v, want %v", got, want)

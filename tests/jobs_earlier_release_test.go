@@ -11,6 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/internal/coordination/record/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // releaseBeforePauses returns the last release that knows nothing of pauses, retries and skipped times.
@@ -46,7 +47,7 @@ func TestPauseRefusesWhileAnEarlierReleaseFollows(t *testing.T) {
 			c.expectCommand(now, 1, "old-host on ", "job", "pause", "nightly")
 			natstest.Check(t, c.clock.CheckPause(t.Context()))
 			host.signal(syscall.SIGTERM)
-			host.awaitExit(waitTimeout)
+			host.awaitExit(nodetest.WaitTimeout)
 			c.expectCommand(now, 0, "paused nightly", "job", "pause", "nightly")
 			if old != releaseBeforePauses() {
 				return
@@ -57,7 +58,7 @@ func TestPauseRefusesWhileAnEarlierReleaseFollows(t *testing.T) {
 			printed(1)
 			c.expectCommand(now, 0, "job_pause_ignored", "status", "-o", "json")
 			host.signal(syscall.SIGTERM)
-			host.awaitExit(waitTimeout)
+			host.awaitExit(nodetest.WaitTimeout)
 			c.expectCommand(earlier, 0, "deleted", "job", "delete", "nightly", "--yes")
 			natstest.Check(t, c.clock.CheckPause(t.Context()))
 		})
@@ -74,7 +75,7 @@ func TestRetryBesideAnEarlierRelease(t *testing.T) {
 	host := spawn(t, "new-host", c.command(now, "", append([]string{"lead", "--attempts", "2", "--backoff", "5s"}, job...)...), func([]byte) {})
 	c.await(func(j election.Job) bool { return len(j.Runs) > 0 && !j.Runs[0].RetryAt.IsZero() })
 	c.expectCommand(earlier, 0, "already ran", append([]string{"lead"}, job...)...)
-	if how := host.awaitExit(waitTimeout); !how.Success() || len(c.lines("runs")) != 2 {
+	if how := host.awaitExit(nodetest.WaitTimeout); !how.Success() || len(c.lines("runs")) != 2 {
 		t.Errorf("the new host ends with %v after %d runs, want success after two", how, len(c.lines("runs")))
 	}
 	c.expectCommand(earlier, 0, "nightly failed", "history", "nightly")
@@ -96,7 +97,7 @@ func TestSkippedTimeBesideAnEarlierRelease(t *testing.T) {
 		return !overlapped.Skipped.IsZero()
 	})
 	host.signal(syscall.SIGTERM)
-	host.awaitExit(waitTimeout)
+	host.awaitExit(nodetest.WaitTimeout)
 	_, printed := c.startCron(earlier, line...)
 	printed(1)
 	if runs := must(c.clock.Runs(t.Context())); !runs[1].Due.After(overlapped.Ended) {

@@ -23,6 +23,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/coordination/inside"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 var (
@@ -42,7 +43,7 @@ const largeJoinBatchSize = 200
 // "-".
 const memberHostEnv = "NATSFABRIC_MEMBER_HOST"
 
-func init() { asChild(memberHostEnv, runMemberHost) }
+func init() { nodetest.AsChild(memberHostEnv, runMemberHost) }
 
 // runMemberHost joins the members, and then executes commands until its standard input is closed. "here
 // PID" waits until all members see the PID, and "gone PID" until none does. "memory" prints the memory used
@@ -58,9 +59,9 @@ func runMemberHost(text string) error {
 	var lapses atomic.Int64
 	nodes := make([]*fabric.Node, size)
 	for i := 0; i < size; i += largeJoinBatchSize {
-		err := runConcurrently(min(largeJoinBatchSize, size-i), func(k int) (err error) {
-			if nodes[i+k], err = fabric.Join(ctx, config(url, numberedPID(first+i+k), withLease(lease))); err == nil {
-				go countExpiredLeases(ctx, nodes[i+k], &lapses)
+		err := nodetest.RunConcurrently(min(largeJoinBatchSize, size-i), func(k int) (err error) {
+			if nodes[i+k], err = fabric.Join(ctx, nodetest.Config(url, nodetest.NumberedPID(first+i+k), nodetest.WithLease(lease))); err == nil {
+				go nodetest.CountExpiredLeases(ctx, nodes[i+k], &lapses)
 			}
 			return err
 		})
@@ -105,7 +106,7 @@ type memberHost struct {
 func startMemberHost(t *testing.T, url string, first, size int, profile string) *memberHost {
 	t.Helper()
 	c := &memberHost{}
-	cmd := childCommand(os.Args[0], memberHostEnv, fmt.Sprintf("%s %d %d %d %s", url, first, size, *largeLease, profile))
+	cmd := nodetest.ChildCommand(os.Args[0], memberHostEnv, fmt.Sprintf("%s %d %d %d %s", url, first, size, *largeLease, profile))
 	c.childProcess = spawn(t, fmt.Sprint("members from ", first), cmd, func(line []byte) { c.lines = append(c.lines, string(line)) })
 	return c
 }
@@ -131,7 +132,7 @@ func TestLargeFabric(t *testing.T) {
 	s := natstest.StartSetup(t, 1, natstest.Setup{})
 	began := time.Now()
 	deadline := began.Add(7 * time.Minute)
-	observer := join(t, s.URL(), "observer.host", withLease(*largeLease)) // a name with a dot begins a fabric of level 2
+	observer := nodetest.Join(t, s.URL(), "observer.host", nodetest.WithLease(*largeLease)) // a name with a dot begins a fabric of level 2
 	var cohorts []*memberHost
 	for first := 0; first < *largeFabricSize; first += membersPerProcess {
 		profile := "-"
@@ -198,8 +199,8 @@ func TestLargeFabric(t *testing.T) {
 	}
 	var one *fabric.Node
 	for range 3 {
-		cost("joins", "here one", func() { one = join(t, s.URL(), "one", withLease(*largeLease)) })
-		cost("leaves", "gone one", func() { leave(t, one) })
+		cost("joins", "here one", func() { one = nodetest.Join(t, s.URL(), "one", nodetest.WithLease(*largeLease)) })
+		cost("leaves", "gone one", func() { nodetest.Leave(t, one) })
 	}
 	logMemoryAndLapses := func() {
 		for _, c := range cohorts {

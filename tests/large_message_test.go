@@ -22,6 +22,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 const (
@@ -62,7 +63,7 @@ func fillLargeMessage(data []byte, i int) {
 }
 
 func sendLarge(ctx context.Context, n *fabric.Node, p roleConfig, _ <-chan struct{}) error {
-	if _, err := waitForView(ctx, n, hasMembers(2)); err != nil { // the receiver may still be joining
+	if _, err := nodetest.WaitForView(ctx, n, nodetest.HasMembers(2)); err != nil { // the receiver may still be joining
 		return err
 	}
 	data := make([]byte, largeSize)
@@ -131,11 +132,11 @@ type largeMessageBench struct {
 func newLargeMessageBench(b *testing.B) *largeMessageBench {
 	// Four messages of 10 MB may exceed the default max_pending: the server then ends the connection.
 	s := natstest.StartSetup(b, 1, natstest.Setup{Config: "max_payload: 16MB, max_pending: 256MB"})
-	r := &largeMessageBench{b: b, ctx: natstest.Within(b, 10*waitTimeout), nc: s.Connect(), data: make([]byte, largeSize)}
+	r := &largeMessageBench{b: b, ctx: natstest.Within(b, 10*nodetest.WaitTimeout), nc: s.Connect(), data: make([]byte, largeSize)}
 	r.receiver = startRole(b, roleConfig{Role: "large-counter", PID: "receiver", URL: s.URL(), Count: largeCount, Size: largeSize})
 	r.receiver.await("ready", atLeast(1))
 	r.done = natstest.Must(r.nc.SubscribeSync("raw.done"))(b)
-	r.node = join(b, s.URL(), "sender")
+	r.node = nodetest.Join(b, s.URL(), "sender")
 	fillLargeMessage(r.data, 1)
 	return r
 }

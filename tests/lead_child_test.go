@@ -14,13 +14,14 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // leadEnv makes the test binary run as the command of `fabric-node lead`. The command appends to a file in
 // the directory that the variable names.
 const leadEnv = "NATSFABRIC_LEAD_CHILD"
 
-func init() { asChild(leadEnv, runLeadChild) }
+func init() { nodetest.AsChild(leadEnv, runLeadChild) }
 
 // A leaderWrite is one attempt of a leader's command to write to the fenced resource, whether or not the
 // fence accepted it.

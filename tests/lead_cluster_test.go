@@ -13,6 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // Leases on a cluster whose stream's leader dies.
@@ -31,10 +32,10 @@ const (
 func startLeaderAndCandidate(t *testing.T, urls string, name string, lease time.Duration) (*election.Term, <-chan *election.Term) {
 	t.Helper()
 	newCandidate := func(pid fabric.PID) *election.Election {
-		n := join(t, urls, pid, func(c *fabric.Config) { c.Lease, c.NATS = lease, []nats.Option{nats.DontRandomize()} })
+		n := nodetest.Join(t, urls, pid, func(c *fabric.Config) { c.Lease, c.NATS = lease, []nats.Option{nats.DontRandomize()} })
 		return must(election.New(n, election.Config{Name: name, HoldOnSuspend: true}))
 	}
-	term := campaign(t, newCandidate(fabric.PID(name)))
+	term := nodetest.Campaign(t, newCandidate(fabric.PID(name)))
 	other := newCandidate(fabric.PID(name + "-other"))
 	next := make(chan *election.Term, 1)
 	go func() {
@@ -71,8 +72,8 @@ func awaitStored(t *testing.T, c *natstest.Cluster) time.Time {
 // awaitValid waits until the term is valid, and returns the time.
 func awaitValid(t *testing.T, term *election.Term) time.Time {
 	t.Helper()
-	until(t, func() error {
-		return errorUnless(term.Valid(), "the term is not valid: %v", context.Cause(term.Context()))
+	nodetest.Until(t, func() error {
+		return nodetest.ErrorUnless(term.Valid(), "the term is not valid: %v", context.Cause(term.Context()))
 	})
 	return time.Now()
 }
@@ -87,8 +88,8 @@ func TestElectionOnAFailingCluster(t *testing.T) {
 	quick, quickNext := startLeaderAndCandidate(t, c.URL(), "quick", quickLease)
 
 	const frozen = 0 // everybody is connected to the first server
-	for c.LeaderOf(bucket) == frozen {
-		c.StepDown(bucket)
+	for c.LeaderOf(nodetest.Bucket) == frozen {
+		c.StepDown(nodetest.Bucket)
 		awaitStored(t, c)
 	}
 	natstest.Check(t, steady.Confirm(natstest.Within(t, steadyLease)))
@@ -113,7 +114,7 @@ func TestElectionOnAFailingCluster(t *testing.T) {
 		}
 		return stored
 	}
-	dead := c.LeaderOf(bucket)
+	dead := c.LeaderOf(nodetest.Bucket)
 	confirmed := time.Now()
 	natstest.Check(t, steady.Confirm(natstest.Within(t, steadyLease)))
 	c.Kill(dead)
@@ -131,7 +132,7 @@ func TestElectionOnAFailingCluster(t *testing.T) {
 	}
 	lost := time.Now()
 	believed := lost // when it last was, seen from before the look
-	for now, ctx := lost, natstest.Within(t, waitTimeout); quick.Valid(); now = time.Now() {
+	for now, ctx := lost, natstest.Within(t, nodetest.WaitTimeout); quick.Valid(); now = time.Now() {
 		believed = now
 		if pause.For(ctx, 2*time.Millisecond) != nil {
 			t.Fatal("a lease is believed in without a majority")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // These tests run five `fabric-node lead` processes, each with a command that writes as fast as it can, and
@@ -85,7 +86,7 @@ func (r *leadRun) restart(p *leadProcess) {
 // run is extended if it has seen too few leaders, as on a busy machine.
 func (r *leadRun) waitAndContinue(low, high time.Duration) bool {
 	pause.For(r.t.Context(), low+time.Duration(r.rand.Int64N(int64(high-low))))
-	if r.t.Failed() || time.Now().After(r.end.Add(waitTimeout)) {
+	if r.t.Failed() || time.Now().After(r.end.Add(nodetest.WaitTimeout)) {
 		return false
 	}
 	return time.Now().Before(r.end) || r.leaders() < r.want

@@ -9,6 +9,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/checkout"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // slowUnit is a file with a unit of work that goes on for 10 s after it was asked to finish.
@@ -47,12 +48,12 @@ func TestManualProgramsFinishTheirWork(t *testing.T) {
 				switch {
 				case b.FileName() != "":
 					source := strings.Replace(b.Text, "<-ctx.Done()", "slowUnit(ctx)", 1)
-					write(t, filepath.Join(s.dir, b.FileName()), []byte(source))
+					nodetest.Write(t, filepath.Join(s.dir, b.FileName()), []byte(source))
 				case b.Lang == "diff":
 					s.patchMain(b.Text)
 				}
 			}
-			write(t, filepath.Join(s.dir, "unit.go"), []byte(slowUnit))
+			nodetest.Write(t, filepath.Join(s.dir, "unit.go"), []byte(slowUnit))
 
 			s.enter("nats-server -js &", nil)
 			s.enter("go build -o program .", nil)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // A memberController is the test's handle on a controlledMember, which runs this build or an earlier
@@ -39,7 +40,7 @@ func startControlledMember(t testing.TB, r *release, cfg controlledMemberConfig)
 	}
 
 	p := &memberController{pid: cfg.PID, release: r}
-	cmd := childCommand(program, controlledMemberEnv, string(must(json.Marshal(cfg))))
+	cmd := nodetest.ChildCommand(program, controlledMemberEnv, string(must(json.Marshal(cfg))))
 	p.childProcess = spawn(t, name, cmd, func(line []byte) {
 		var w memberReport
 		if json.Unmarshal(line, &w) == nil {
@@ -113,8 +114,8 @@ func (p *memberController) awaitView(all ...*memberController) {
 	for _, o := range all {
 		want[string(o.pid)] = o.await("joined", func(w memberReport) bool { return w.Kind == "joined" }).Number
 	}
-	until(p.t, func() error {
+	nodetest.Until(p.t, func() error {
 		got := p.do(memberCommand{Do: "view"}).Incarnations
-		return errorUnless(maps.Equal(got, want), "%s sees %v, want %v", p, got, want)
+		return nodetest.ErrorUnless(maps.Equal(got, want), "%s sees %v, want %v", p, got, want)
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/checkout"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // migrationProgram wraps the Go lines of docs/migrating-away.md, which use nothing of this module.
@@ -52,15 +53,15 @@ func TestMigratingAwayExampleReadsTheStore(t *testing.T) {
 	}
 	dir := t.TempDir()
 	checkout.WriteModule(t, dir)
-	write(t, filepath.Join(dir, "main.go"), []byte(strings.Replace(migrationProgram, "LINES", all[i].Text, 1)))
+	nodetest.Write(t, filepath.Join(dir, "main.go"), []byte(strings.Replace(migrationProgram, "LINES", all[i].Text, 1)))
 	run(t, "go", "build", "-C", dir, "-o", "read", ".")
 
 	s := natstest.Start(t)
 	// A new fabric has pages from its beginning if its first PID has a dot.
-	n := join(t, s.URL(), "web.1", func(cfg *fabric.Config) { cfg.Cluster = "shop" })
-	term := campaign(t, billingElection(n))
+	n := nodetest.Join(t, s.URL(), "web.1", func(cfg *fabric.Config) { cfg.Cluster = "shop" })
+	term := nodetest.Campaign(t, nodetest.BillingElection(n))
 	for _, value := range []string{"order 7", strings.Repeat("order 7 ", 2000)} {
-		natstest.Check(t, term.Put(natstest.Within(t, waitTimeout), "cursor", []byte(value)))
+		natstest.Check(t, term.Put(natstest.Within(t, nodetest.WaitTimeout), "cursor", []byte(value)))
 		cmd := exec.CommandContext(t.Context(), filepath.Join(dir, "read"))
 		cmd.Env = append(os.Environ(), "NATS_URL="+s.URL())
 		out, err := cmd.CombinedOutput()

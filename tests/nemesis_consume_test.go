@@ -23,6 +23,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 const (
@@ -56,7 +57,7 @@ func consumeConfig() json.RawMessage {
 
 // newConsumeWorkload creates the streams.
 func newConsumeWorkload(nm *nemesis) *consumeWorkload {
-	nc := natstest.Dial(nm.t, nm.c.RegionURL(homeRegion), nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond),
+	nc := natstest.Dial(nm.t, nm.c.RegionURL(nodetest.HomeRegion), nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond),
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 	w := &consumeWorkload{nm: nm, js: natstest.JetStream(nm.t, nc)}
 	input := jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.*"}, Replicas: 3}
@@ -75,7 +76,7 @@ func newConsumeWorkload(nm *nemesis) *consumeWorkload {
 func (w *consumeWorkload) start(seed uint64) {
 	t := w.nm.t
 	for i, script := range []handlerScript{{Hang: true}, {Hang: true}, {Hang: true}, {FailUntil: math.MaxInt64}, {FailUntil: math.MaxInt64}} {
-		until(t, func() error {
+		nodetest.Until(t, func() error {
 			seq, err := w.publish(t.Context(), fmt.Sprint("stuck", i), script, jetstream.WithMsgID(fmt.Sprint("stuck", i)))
 			if err == nil {
 				w.stuck = append(w.stuck, seq)
@@ -132,7 +133,7 @@ func (w *consumeWorkload) produce(ctx context.Context, rng *rand.Rand) {
 func (w *consumeWorkload) skipAndRetry(ctx context.Context, rng *rand.Rand, key string) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
-	node, err := fabric.Join(ctx, config(w.nm.c.URL(), fabric.PID("operator-"+key), passive))
+	node, err := fabric.Join(ctx, nodetest.Config(w.nm.c.URL(), fabric.PID("operator-"+key), passive))
 	if err != nil {
 		return
 	}
@@ -162,7 +163,7 @@ func passive(c *fabric.Config) { c.Passive = true }
 func (nm *nemesis) moveThenLapse() (heal func()) {
 	m := nm.pickMember()
 	m.signal(syscall.SIGTERM)
-	m.awaitSuccess(waitTimeout)
+	m.awaitSuccess(nodetest.WaitTimeout)
 	if w := nm.consumers; w != nil {
 		began := sharedClock()
 		script := handlerScript{BlockUntil: began + int64(40*time.Second)}
@@ -211,7 +212,7 @@ func (w *consumeWorkload) finish() (deadline int64) {
 	if missing := awaitOutputs(deadline, true); len(missing) > 0 {
 		t.Errorf("consume: %d messages of healthy keys still wait %v after the last fault; the first: %v", len(missing), limit, missing[0])
 	}
-	node := join(t, w.nm.c.URL(), "operator", passive)
+	node := nodetest.Join(t, w.nm.c.URL(), "operator", passive)
 	for _, seq := range w.stuck {
 		if err := consume.SkipMessage(natstest.Within(t, consumeRecovery), node, consume.Config{Group: consumeGroup}, seq); err != nil {
 			t.Errorf("a stuck message cannot be skipped: %v", err)
@@ -244,7 +245,7 @@ func (w *consumeWorkload) history(deadline int64) consumeHistory {
 
 // readStream returns the messages of a stream that match filter.
 func (w *consumeWorkload) readStream(name, filter string) (msgs []jetstream.Msg) {
-	until(w.nm.t, func() error {
+	nodetest.Until(w.nm.t, func() error {
 		ctx, cancel := context.WithTimeout(w.nm.t.Context(), 5*time.Second)
 		defer cancel()
 		cons, err := w.js.CreateConsumer(ctx, name, jetstream.ConsumerConfig{
@@ -266,7 +267,7 @@ func (w *consumeWorkload) readStream(name, filter string) (msgs []jetstream.Msg)
 		for m := range batch.Messages() {
 			msgs = append(msgs, m)
 		}
-		return errorUnless(len(msgs) == want, "got %d of %d messages of %s: %v", len(msgs), want, name, batch.Error())
+		return nodetest.ErrorUnless(len(msgs) == want, "got %d of %d messages of %s: %v", len(msgs), want, name, batch.Error())
 	})
 	return msgs
 }

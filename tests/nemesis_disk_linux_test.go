@@ -20,14 +20,15 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 var diskFaults = []fault{
 	{kind: "disk-full", elects: true, begin: (*nemesis).fillDisk, needs: func(nm *nemesis) error {
-		return errorUnless(nm.disks.small != "", "cannot mount a tmpfs")
+		return nodetest.ErrorUnless(nm.disks.small != "", "cannot mount a tmpfs")
 	}},
 	{kind: "power-cut", onlyIfNamed: true, elects: true, begin: (*nemesis).cutPower, needs: func(nm *nemesis) error {
-		return errorUnless(len(nm.disks.powered) > 0, "needs root")
+		return nodetest.ErrorUnless(len(nm.disks.powered) > 0, "needs root")
 	}},
 	{kind: "flip-bit", onlyIfNamed: true, elects: true, begin: func(nm *nemesis) func() { return nm.flip(nm.anyBit) }},
 	{kind: "flip-claim", onlyIfNamed: true, elects: true, begin: func(nm *nemesis) func() { return nm.flip(nm.bitOfAClaim) }},
@@ -118,13 +119,13 @@ func flipBit(t *testing.T, path string, at, bit int) {
 	t.Helper()
 	data := natstest.Must(os.ReadFile(path))(t)
 	data[at] ^= 1 << bit
-	write(t, path, data)
+	nodetest.Write(t, path, data)
 }
 
 // makeLeader has the leaders of the bucket step down until server leads it.
 func makeLeader(t *testing.T, c *natstest.Cluster, server int) {
 	t.Helper()
-	for ctx := natstest.Within(t, waitTimeout); c.LeaderOf(bucket) != server; c.StepDown(bucket) {
+	for ctx := natstest.Within(t, nodetest.WaitTimeout); c.LeaderOf(nodetest.Bucket) != server; c.StepDown(nodetest.Bucket) {
 		if ctx.Err() != nil {
 			t.Fatalf("server %d does not become the leader of the bucket", server)
 		}
@@ -188,7 +189,7 @@ func (nm *nemesis) bitOfAClaim() (path string, at int) {
 // newestRecord returns where the newest record of a key begins in the store of a server. path is empty if there is none.
 func newestRecord(t *testing.T, store, key string) (path string, at int) {
 	t.Helper()
-	paths := natstest.Must(filepath.Glob(filepath.Join(store, "*", "streams", bucket, "msgs", "*.blk")))(t)
+	paths := natstest.Must(filepath.Glob(filepath.Join(store, "*", "streams", nodetest.Bucket, "msgs", "*.blk")))(t)
 	slices.SortFunc(paths, func(a, b string) int { return cmp.Or(len(b)-len(a), strings.Compare(b, a)) }) // the highest number first
 	for _, path := range paths {
 		data := natstest.Must(os.ReadFile(path))(t)
@@ -211,8 +212,8 @@ func TestFlippedClaim(t *testing.T) {
 		}
 	}})
 	lead := func(pid fabric.PID) *election.Term {
-		n := join(t, strings.Join(c.URLs()[:corruptServer], ","), pid, withLease(20*time.Second))
-		return campaign(t, natstest.Must(election.New(n, election.Config{Name: "x"}))(t))
+		n := nodetest.Join(t, strings.Join(c.URLs()[:corruptServer], ","), pid, nodetest.WithLease(20*time.Second))
+		return nodetest.Campaign(t, natstest.Must(election.New(n, election.Config{Name: "x"}))(t))
 	}
 	first := lead("a")
 	c.WaitReady()

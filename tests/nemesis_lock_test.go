@@ -17,6 +17,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/coordination/inside"
 	"github.com/natsfabric/natsfabric/internal/coordination/record/lockrecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 	"github.com/natsfabric/natsfabric/lock"
 )
 
@@ -107,7 +108,7 @@ func (nm *nemesis) awaitLocks() {
 			nm.logLocks()
 		}
 	}()
-	until(nm.t, func() error {
+	nodetest.Until(nm.t, func() error {
 		nm.log.mu.Lock()
 		defer nm.log.mu.Unlock()
 		return checkLocksUsedSince(nm.log.records, nm.log.writers, since, upgraded, len(upgraded) < len(nm.members))
@@ -151,9 +152,9 @@ func checkLocksUsedSince(records []nemesisRecord, writers []string, since int64,
 // logLocks logs what is needed to find out why a contender starves: the locks' records, when each process last had
 // each lock, and the members' goroutines.
 func (nm *nemesis) logLocks() {
-	n := join(nm.t, nm.c.URL(), "inspector", withLease(nemesisLease))
+	n := nodetest.Join(nm.t, nm.c.URL(), "inspector", nodetest.WithLease(nemesisLease))
 	for name := range nemesisLocks {
-		e, err := inside.Host(n).Session.Bucket().Get(natstest.Within(nm.t, waitTimeout), lockrecord.Key(name))
+		e, err := inside.Host(n).Session.Bucket().Get(natstest.Within(nm.t, nodetest.WaitTimeout), lockrecord.Key(name))
 		nm.t.Logf("record of %s, stored at %v: %s, %v", name, e.Stored, e.Value, err)
 	}
 	ago := map[string]time.Duration{}
@@ -167,7 +168,7 @@ func (nm *nemesis) logLocks() {
 	nm.t.Logf("time since the last acquisition: %v", ago)
 	for _, m := range nm.members {
 		m.signal(syscall.SIGQUIT) // prints the goroutines on stderr, which a failed test logs
-		m.awaitExit(waitTimeout)
+		m.awaitExit(nodetest.WaitTimeout)
 	}
 }
 

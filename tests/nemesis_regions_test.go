@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 const (
@@ -21,7 +22,7 @@ const (
 // single servers and their disks still concern those, because only they store anything.
 func withRemoteRegion(homeServers int, setup natstest.Setup) (servers int, _ natstest.Setup) {
 	setup.Regions = []int{homeServers, remoteServers}
-	setup.GatewayDelay = regionRoundTrip / 2
+	setup.GatewayDelay = nodetest.RegionRoundTrip / 2
 	prepareDisk := setup.Disk
 	setup.Disk = func(server int, dir string) {
 		if server < homeServers {
@@ -34,17 +35,17 @@ func withRemoteRegion(homeServers int, setup natstest.Setup) (servers int, _ nat
 // regionOfMember returns the region whose servers a member knows.
 func regionOfMember(i int) int {
 	if *nemesisRegions && i >= nemesisMembers-remoteMembers {
-		return remoteRegion
+		return nodetest.RemoteRegion
 	}
-	return homeRegion
+	return nodetest.HomeRegion
 }
 
 // pinBucket gives the bucket a placement, as the manual advises. It then returns to the home region
 // after it is deleted.
 func (nm *nemesis) pinBucket() {
-	js := natstest.JetStream(nm.t, natstest.Dial(nm.t, nm.c.RegionURL(homeRegion)))
-	cfg := natstest.Stream(nm.t, js, bucket).CachedInfo().Config
-	cfg.Placement = &jetstream.Placement{Cluster: nm.c.RegionName(homeRegion)}
+	js := natstest.JetStream(nm.t, natstest.Dial(nm.t, nm.c.RegionURL(nodetest.HomeRegion)))
+	cfg := natstest.Stream(nm.t, js, nodetest.Bucket).CachedInfo().Config
+	cfg.Placement = &jetstream.Placement{Cluster: nm.c.RegionName(nodetest.HomeRegion)}
 	natstest.UpdateStream(nm.t, js, cfg)
 }
 
@@ -61,7 +62,7 @@ func regionFaults() []fault {
 			return heal
 		}},
 		{kind: "lose-region", quick: true, elects: true, duration: time.Second, begin: func(nm *nemesis) func() {
-			servers := nm.c.MembersOf(remoteRegion)
+			servers := nm.c.MembersOf(nodetest.RemoteRegion)
 			for _, i := range servers {
 				nm.c.Kill(i)
 			}
@@ -72,7 +73,7 @@ func regionFaults() []fault {
 			return nm.disturbGateways((*natstest.Proxy).Sever)
 		}},
 		{kind: "kill-remote-server", quick: true, elects: true, begin: func(nm *nemesis) func() {
-			return nm.killServer(nm.c.MembersOf(remoteRegion)[nm.rng.IntN(remoteServers)])
+			return nm.killServer(nm.c.MembersOf(nodetest.RemoteRegion)[nm.rng.IntN(remoteServers)])
 		}},
 	}
 }
@@ -93,7 +94,7 @@ func (nm *nemesis) disturbGateways(disturb func(*natstest.Proxy)) (heal func()) 
 func (nm *nemesis) awaitHomeRegionAlone() {
 	nm.t.Helper()
 	home := nm.processes()[:nemesisMembers-remoteMembers]
-	until(nm.t, func() error { return nm.log.checkEqualViews(home) })
+	nodetest.Until(nm.t, func() error { return nm.log.checkEqualViews(home) })
 
 	since := sharedClock()
 	natstest.Eventually(nm.t, "a term in the home region", func() bool { return nm.log.beganTerm(home, since) })

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // restoreBackup backs up the cluster, lets the members work, and restores the backup while they
@@ -59,7 +60,7 @@ func (nm *nemesis) awaitLeadsAlone(m *nemesisMember) {
 func (nm *nemesis) awaitTermOf(processes []string) {
 	nm.t.Helper()
 	since := sharedClock()
-	until(nm.t, func() error {
-		return errorUnless(nm.log.beganTerm(processes, since), "none of %v has begun a term", processes)
+	nodetest.Until(nm.t, func() error {
+		return nodetest.ErrorUnless(nm.log.beganTerm(processes, since), "none of %v has begun a term", processes)
 	})
 }

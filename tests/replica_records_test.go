@@ -16,6 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 const (
@@ -136,7 +137,7 @@ var streamOperations = []streamOperation{
 		run: func(ctx context.Context, s *replicaSite) error {
 			ctx, cancel := context.WithTimeout(ctx, operationRetryDelay)
 			defer cancel()
-			err := natstest.JetStream(s.t, natstest.Dial(s.t, s.url)).DeleteStream(ctx, bucket)
+			err := natstest.JetStream(s.t, natstest.Dial(s.t, s.url)).DeleteStream(ctx, nodetest.Bucket)
 			if errors.Is(err, jetstream.ErrStreamNotFound) {
 				return nil // an earlier attempt has got no reply
 			}
@@ -229,11 +230,11 @@ func (s *replicaSite) finish(ctx context.Context, op streamOperation) error {
 	}
 }
 
-func (s *replicaSite) admin() fabric.Config { return config(s.url, "admin") }
+func (s *replicaSite) admin() fabric.Config { return nodetest.Config(s.url, "admin") }
 
 // join joins the fabric with a mailbox. Streams that this creates get so many replicas.
 func (s *replicaSite) join(url string, replicas int) *fabric.Node {
-	return join(s.t, url, "writer", withLease(replicaSiteLease), func(cfg *fabric.Config) {
+	return nodetest.Join(s.t, url, "writer", nodetest.WithLease(replicaSiteLease), func(cfg *fabric.Config) {
 		cfg.Replicas = replicas
 		cfg.Mailbox.On = true
 	})
@@ -244,19 +245,19 @@ func (s *replicaSite) fill(replicas int) { s.fillAt(s.url, replicas) }
 
 func (s *replicaSite) fillAt(url string, replicas int) {
 	n := s.join(url, replicas)
-	ctx := natstest.Within(s.t, waitTimeout)
-	term := campaign(s.t, billingElection(n))
+	ctx := natstest.Within(s.t, nodetest.WaitTimeout)
+	term := nodetest.Campaign(s.t, nodetest.BillingElection(n))
 	natstest.Check(s.t, term.Put(ctx, "cursor", []byte(time.Now().String())))
 	natstest.Check(s.t, n.SendMsg(ctx, &fabric.Message{To: "absent", Data: []byte("hello"), Mode: fabric.Durable}))
-	leave(s.t, n)
+	nodetest.Leave(s.t, n)
 	s.value = s.readValue(url)
 }
 
 // readValue reads the record of the stored value from the bucket's leader.
 func (s *replicaSite) readValue(url string) []byte {
 	s.t.Helper()
-	st := natstest.Stream(s.t, natstest.JetStream(s.t, natstest.Dial(s.t, url)), bucket)
-	m, err := st.GetLastMsgForSubject(natstest.Within(s.t, waitTimeout), storedValueSubject)
+	st := natstest.Stream(s.t, natstest.JetStream(s.t, natstest.Dial(s.t, url)), nodetest.Bucket)
+	m, err := st.GetLastMsgForSubject(natstest.Within(s.t, nodetest.WaitTimeout), storedValueSubject)
 	if err != nil {
 		s.t.Fatalf("read %s: %v", storedValueSubject, err)
 	}
@@ -267,21 +268,21 @@ func (s *replicaSite) readValue(url string) []byte {
 func (s *replicaSite) fillAndEditBucket(change func(*jetstream.StreamConfig)) {
 	s.fill(3)
 	js := natstest.JetStream(s.t, natstest.Dial(s.t, s.url))
-	cfg := natstest.Stream(s.t, js, bucket).CachedInfo().Config
+	cfg := natstest.Stream(s.t, js, nodetest.Bucket).CachedInfo().Config
 	change(&cfg)
 	natstest.UpdateStream(s.t, js, cfg)
 }
 
 // useHighMailSequences gives the fabric an empty mail stream as early releases created it.
 func (s *replicaSite) useHighMailSequences() {
-	leave(s.t, s.join(s.url, 3))
+	nodetest.Leave(s.t, s.join(s.url, 3))
 	js := natstest.JetStream(s.t, natstest.Dial(s.t, s.url))
 	cfg := natstest.Stream(s.t, js, "fab_t_production_mail").CachedInfo().Config
 	natstest.DeleteStream(s.t, js, cfg.Name)
 	cfg.FirstSeq = uint64(time.Now().UnixMicro())
 	natstest.CreateStream(s.t, js, cfg)
 
-	changes := natstest.Must(fabric.RenewMail(natstest.Within(s.t, waitTimeout), s.admin(), true))(s.t)
+	changes := natstest.Must(fabric.RenewMail(natstest.Within(s.t, nodetest.WaitTimeout), s.admin(), true))(s.t)
 	if len(changes) != 1 {
 		s.t.Fatalf("RenewMail would change %v, want one stream", changes)
 	}
@@ -291,7 +292,7 @@ func (s *replicaSite) useHighMailSequences() {
 func (s *replicaSite) fillStandaloneStore() {
 	server := natstest.Start(s.t)
 	s.fillAt(server.URL(), 1)
-	natstest.Check(s.t, moveBucket(natstest.Within(s.t, streamOperationTimeout), config(server.URL(), "admin")))
+	natstest.Check(s.t, moveBucket(natstest.Within(s.t, streamOperationTimeout), nodetest.Config(server.URL(), "admin")))
 	server.Stop()
 	s.store = server.StoreDir()
 }

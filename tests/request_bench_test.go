@@ -12,6 +12,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // BenchmarkRequestProcess makes requests of 16 bytes, one at a time, through a server in its own process. x-raw is
@@ -23,7 +24,7 @@ func BenchmarkRequestProcess(b *testing.B) {
 	requester, responder := s.Connect(), s.Connect()
 	natstest.Subscribe(b, responder, "raw.echo", func(m *nats.Msg) { _ = m.Respond(m.Data) })
 	natstest.Flush(b, responder)
-	tx, rx := join(b, s.URL(), "tx"), join(b, s.URL(), "rx")
+	tx, rx := nodetest.Join(b, s.URL(), "tx"), nodetest.Join(b, s.URL(), "rx")
 	natstest.Must(tx.AwaitMembers(ctx, 2))(b)
 	go func() {
 		_ = rx.Handle(ctx, 1, func(_ context.Context, m *fabric.Message) ([]byte, error) { return m.Data, nil })

@@ -15,6 +15,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 const ringSize, ringMessages = 1000, 1000
@@ -50,7 +51,7 @@ func fabricRing(b *testing.B, s *natstest.Cluster) ring {
 	for i := range nodes {
 		wg.Go(func() {
 			var err error
-			if nodes[i], err = fabric.Join(ctx, config(s.URL(), fabric.PID(strconv.Itoa(i)), withLease(time.Minute))); err != nil {
+			if nodes[i], err = fabric.Join(ctx, nodetest.Config(s.URL(), fabric.PID(strconv.Itoa(i)), nodetest.WithLease(time.Minute))); err != nil {
 				b.Error(err)
 			}
 		})
@@ -62,7 +63,7 @@ func fabricRing(b *testing.B, s *natstest.Cluster) ring {
 	if b.Failed() {
 		b.FailNow()
 	}
-	b.Cleanup(func() { leave(b, nodes...) })
+	b.Cleanup(func() { nodetest.Leave(b, nodes...) })
 	for i, n := range nodes {
 		natstest.Must(n.AwaitMembers(ctx, ringSize))(b)
 		next := fabric.PID(strconv.Itoa((i + 1) % ringSize))

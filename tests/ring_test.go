@@ -9,6 +9,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // encode and decode carry a sequence number.
@@ -33,7 +34,7 @@ func checkStats(n *fabric.Node, received int) error {
 // forEachNode runs f for all nodes concurrently, and fails the test if a call returns an error.
 func forEachNode(t testing.TB, nodes []*fabric.Node, f func(int, *fabric.Node) error) {
 	t.Helper()
-	natstest.Check(t, runConcurrently(len(nodes), func(i int) error { return f(i, nodes[i]) }))
+	natstest.Check(t, nodetest.RunConcurrently(len(nodes), func(i int) error { return f(i, nodes[i]) }))
 }
 
 // TestRing forms a ring of a thousand nodes, each with its own connection. They forward a thousand messages
@@ -46,10 +47,10 @@ func TestRing(t *testing.T) {
 	began := time.Now()
 	// If the machine stalls for seconds, the thousand nodes of this process must not conclude that the
 	// server is dead and lose the messages in flight.
-	nodes := joinMany(t, s.URL(), size, withLease(30*time.Second))
+	nodes := nodetest.JoinMany(t, s.URL(), size, nodetest.WithLease(30*time.Second))
 	joined := time.Now()
 	forEachNode(t, nodes, func(_ int, n *fabric.Node) error {
-		_, err := waitForView(natstest.Within(t, waitTimeout), n, hasMembers(size))
+		_, err := nodetest.WaitForView(natstest.Within(t, nodetest.WaitTimeout), n, nodetest.HasMembers(size))
 		return err
 	})
 	converged := time.Since(joined)
@@ -60,7 +61,7 @@ func TestRing(t *testing.T) {
 	t.Logf("%d nodes joined in %v, the last has the whole view %v later; %d views; %d MiB",
 		size, joined.Sub(began), converged, epoch, (int64(residentMemory())-int64(before))>>20)
 	forEachNode(t, nodes, func(_ int, n *fabric.Node) error { // there may have been a later one with the same members
-		_, err := waitForView(natstest.Within(t, waitTimeout), n, func(v fabric.View) bool { return v.Epoch >= epoch && len(v.Members) == size })
+		_, err := nodetest.WaitForView(natstest.Within(t, nodetest.WaitTimeout), n, func(v fabric.View) bool { return v.Epoch >= epoch && len(v.Members) == size })
 		return err
 	})
 	// While members come there is a view a second, the roster's ceiling, and one more
@@ -69,10 +70,10 @@ func TestRing(t *testing.T) {
 	if most := 3 + 2*uint64(joining/time.Second); epoch > most || converged > 5*time.Second+joining {
 		t.Errorf("a thousand joins made %d views, want %d at most; the last of them known to all after %v", epoch, most, converged)
 	}
-	ctx := natstest.Within(t, 2*waitTimeout)
+	ctx := natstest.Within(t, 2*nodetest.WaitTimeout)
 	began = time.Now()
 	forEachNode(t, nodes, func(i int, n *fabric.Node) error {
-		to := numberedPID((i + 1) % size)
+		to := nodetest.NumberedPID((i + 1) % size)
 		if i == 0 {
 			for k := range count {
 				if err := n.Send(ctx, to, encode(k)); err != nil {
@@ -85,7 +86,7 @@ func TestRing(t *testing.T) {
 			if err != nil {
 				return fmt.Errorf("%s has %d messages: %w", n.PID(), k, err)
 			}
-			if got := decode(m); got != k || m.From != numberedPID((i+size-1)%size) {
+			if got := decode(m); got != k || m.From != nodetest.NumberedPID((i+size-1)%size) {
 				return fmt.Errorf("%s received %d from %s, want %d", n.PID(), got, m.From, k)
 			}
 			if i == 0 {

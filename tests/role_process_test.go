@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // A roleConfig configures the test binary when a test starts it as a member process.
@@ -44,7 +45,7 @@ const roleEnv = "NATSFABRIC_TEST_ROLE"
 
 const roleTimeout = 30 * time.Minute
 
-func init() { asChild(roleEnv, runRole) }
+func init() { nodetest.AsChild(roleEnv, runRole) }
 
 // runRole joins the fabric and runs the role. text is the roleConfig as JSON.
 func runRole(text string) error {
@@ -89,7 +90,7 @@ func startRole(t testing.TB, p roleConfig) *roleProcess {
 	t.Helper()
 
 	a := &roleProcess{cfg: p, reported: map[string]int{}}
-	cmd := childCommand(os.Args[0], roleEnv, string(must(json.Marshal(p))))
+	cmd := nodetest.ChildCommand(os.Args[0], roleEnv, string(must(json.Marshal(p))))
 	a.childProcess = spawn(t, string(p.PID), cmd, func(line []byte) {
 		var key string
 		var value int

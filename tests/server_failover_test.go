@@ -19,6 +19,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric/login"
 	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 	"github.com/natsfabric/natsfabric/lock"
 )
 
@@ -86,7 +87,7 @@ func TestLossOfAnEmbeddedServer(t *testing.T) {
 func (c *serverCluster) joinAndHold(number int, held map[string]context.Context) {
 	t := c.t
 	t.Helper()
-	ctx := natstest.Within(t, 2*waitTimeout)
+	ctx := natstest.Within(t, 2*nodetest.WaitTimeout)
 	name := fmt.Sprint("m", number)
 
 	var urls []string
@@ -121,7 +122,7 @@ func (c *serverCluster) joinAndHold(number int, held map[string]context.Context)
 func (c *serverCluster) bucketLeader() *serverHost {
 	t := c.t
 	t.Helper()
-	ctx := natstest.Within(t, waitTimeout)
+	ctx := natstest.Within(t, nodetest.WaitTimeout)
 	observer := natstest.Must(fabric.Join(ctx, fabric.Config{
 		Cluster: "shop", Role: fabric.RoleObserver, Login: login.Context(c.secret("client.json")),
 	}))(t)

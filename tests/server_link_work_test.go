@@ -16,6 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // A large message takes 3 s on a slow link, in which its reader misses several heartbeats.
@@ -34,7 +35,7 @@ type remoteReceiver struct {
 
 func (r *remoteReceiver) join(t *testing.T, pid fabric.PID, side int, mailbox fabric.Mailbox) *fabric.Node {
 	t.Helper()
-	return join(t, "nats://"+r.link.addrs[side], pid, withLease(30*time.Second), func(c *fabric.Config) {
+	return nodetest.Join(t, "nats://"+r.link.addrs[side], pid, nodetest.WithLease(30*time.Second), func(c *fabric.Config) {
 		c.Domain = r.link.domain
 		c.Replicas = 1
 		c.Mailbox = mailbox
@@ -48,7 +49,7 @@ func (r *remoteReceiver) startGroup(t *testing.T) {
 	side := r.link.sideOf("ORDERS")
 	js = natstest.JetStream(t, natstest.Dial(t, r.link.addrs[side]))
 	r.store = func(data []byte) {
-		natstest.Must(js.Publish(natstest.Within(t, waitTimeout), "orders.ada", data))(t)
+		natstest.Must(js.Publish(natstest.Within(t, nodetest.WaitTimeout), "orders.ada", data))(t)
 	}
 
 	logger := natstest.OnLog(func(record slog.Record) {
@@ -75,7 +76,7 @@ func (r *remoteReceiver) startMailbox(t *testing.T) {
 	sender := r.join(t, "sender", side, fabric.Mailbox{})
 	r.store = func(data []byte) {
 		m := &fabric.Message{To: "receiver", Mode: fabric.Durable, Data: data}
-		natstest.Check(t, sender.SendMsg(natstest.Within(t, waitTimeout), m))
+		natstest.Check(t, sender.SendMsg(natstest.Within(t, nodetest.WaitTimeout), m))
 	}
 
 	node := r.join(t, "receiver", 1-side, fabric.Mailbox{On: true})

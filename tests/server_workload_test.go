@@ -15,6 +15,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric/login"
 	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // workloadInterval is the length of a term, and the pause between two messages of one member.
@@ -39,7 +40,7 @@ func (w *serverWorkload) join(cfg fabric.Config) *fabric.Node {
 	cfg.Cluster = "shop"
 	cfg.Lease = 15 * time.Second
 	cfg.Login = login.Context(w.context)
-	return natstest.Must(fabric.Join(natstest.Within(w.t, 2*waitTimeout), cfg))(w.t)
+	return natstest.Must(fabric.Join(natstest.Within(w.t, 2*nodetest.WaitTimeout), cfg))(w.t)
 }
 
 func (w *serverWorkload) joinAsReceiver() *fabric.Node {
@@ -48,7 +49,7 @@ func (w *serverWorkload) joinAsReceiver() *fabric.Node {
 
 func (w *serverWorkload) start() {
 	if w.stop == nil {
-		leave(w.t, w.joinAsReceiver()) // creates the mailbox
+		nodetest.Leave(w.t, w.joinAsReceiver()) // creates the mailbox
 	}
 
 	var members sync.WaitGroup
@@ -136,7 +137,7 @@ func (w *serverWorkload) checkMessages() {
 	w.t.Logf("%d terms, %d messages", len(terms), len(missing))
 
 	receiver := w.joinAsReceiver()
-	ctx := natstest.Within(w.t, waitTimeout)
+	ctx := natstest.Within(w.t, nodetest.WaitTimeout)
 	defer receiver.Leave(ctx)
 	for len(missing) > 0 {
 		m, err := receiver.Receive(ctx)

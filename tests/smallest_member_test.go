@@ -14,6 +14,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/checkout"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // wireExamples returns the records that docs/internals/wire-format.md shows, by key. The fabric must take each for its own.
@@ -40,7 +41,7 @@ func TestSmallestMember(t *testing.T) {
 	t.Parallel()
 	examples := wireExamples(t)
 	s := natstest.Start(t)
-	other := join(t, s.URL(), "other", withLease(fabric.DefaultLease))
+	other := nodetest.Join(t, s.URL(), "other", nodetest.WithLease(fabric.DefaultLease))
 	nc := s.Connect()
 	inbox := natstest.Must(nc.SubscribeSync("fab.t.production.u.a.*"))(t)
 	const prefix = "$KV.fab_t_production."
@@ -58,7 +59,7 @@ func TestSmallestMember(t *testing.T) {
 				Code int `json:"err_code"`
 			}
 		}
-		requestJSON(t, nc, m, &ack)
+		nodetest.RequestJSON(t, nc, m, &ack)
 		return ack.Seq, ack.Error.Code
 	}
 
@@ -67,9 +68,9 @@ func TestSmallestMember(t *testing.T) {
 	if _, code := write("s.a", session, inc); code != 0 {
 		t.Fatalf("the session is refused with %d", code)
 	}
-	natstest.Must(other.AwaitMembers(natstest.Within(t, waitTimeout), 2))(t)
+	natstest.Must(other.AwaitMembers(natstest.Within(t, nodetest.WaitTimeout), 2))(t)
 	natstest.Check(t, other.Send(t.Context(), "a", []byte("hello")))
-	if m, err := inbox.NextMsg(waitTimeout); err != nil || string(m.Data) != "hello" {
+	if m, err := inbox.NextMsg(nodetest.WaitTimeout); err != nil || string(m.Data) != "hello" {
 		t.Fatalf("the member receives %v, %v; want hello", m, err)
 	}
 
@@ -80,5 +81,5 @@ func TestSmallestMember(t *testing.T) {
 	if _, code := write("s.a", session, inc); code != 10071 {
 		t.Errorf("a renewal after the end has the code %d, want 10071", code)
 	}
-	awaitView(t, other, hasMembers(1))
+	nodetest.AwaitView(t, other, nodetest.HasMembers(1))
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 var steadyFor = flag.Duration("steady", 0, "keep a fabric busy for so `long`, and compare what it uses at the beginning and at the end; 10m is the campaign")
@@ -47,17 +48,17 @@ func TestSteady(t *testing.T) {
 	}
 	window := min(*steadyFor/4, time.Minute)
 	s := natstest.StartProcesses(t, 1)
-	ctx, stop := context.WithCancel(natstest.Within(t, *steadyFor+5*waitTimeout))
+	ctx, stop := context.WithCancel(natstest.Within(t, *steadyFor+5*nodetest.WaitTimeout))
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer stop()
 	w := &soakWorkload{t: t, url: s.URL(), ctx: ctx}
 	for i := range 4 {
-		w.nodes = append(w.nodes, join(t, s.URL(), numberedPID(i), func(c *fabric.Config) { c.Mailbox.On = true }))
+		w.nodes = append(w.nodes, nodetest.Join(t, s.URL(), nodetest.NumberedPID(i), func(c *fabric.Config) { c.Mailbox.On = true }))
 	}
 	for i, n := range w.nodes {
 		wg.Go(func() { w.receive(n) })
-		wg.Go(func() { w.send(n, numberedPID((i+1)%len(w.nodes))) })
+		wg.Go(func() { w.send(n, nodetest.NumberedPID((i+1)%len(w.nodes))) })
 		wg.Go(func() { w.lead(n) })
 	}
 	left := make(chan time.Duration)
@@ -246,7 +247,7 @@ func (w *soakWorkload) joinAndLeave(left chan<- time.Duration) {
 		began := time.Now()
 		err = n.Leave(context.WithoutCancel(w.ctx))
 		w.check("leave", err)
-		_, err = waitForView(w.ctx, w.nodes[0], func(v fabric.View) bool {
+		_, err = nodetest.WaitForView(w.ctx, w.nodes[0], func(v fabric.View) bool {
 			return !slices.ContainsFunc(v.Members, func(m fabric.Member) bool { return m.PID == pid })
 		})
 		w.check("view", err)

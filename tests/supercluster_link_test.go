@@ -16,11 +16,9 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 	"github.com/natsfabric/natsfabric/status"
 )
-
-// unexpiringLease outlasts a test, so that only evidence can remove a member.
-const unexpiringLease = 5 * time.Minute
 
 // A serverLink joins two servers. Unless they are in one cluster, the first stores the bucket.
 type serverLink struct {
@@ -75,9 +73,9 @@ func (l serverLink) await(t *testing.T, want error) {
 		caller, responder := natstest.Dial(t, l.addrs[from]), natstest.Dial(t, l.addrs[1-from])
 		subject := nats.NewInbox()
 		natstest.Subscribe(t, responder, subject, func(m *nats.Msg) { m.Respond(nil) })
-		until(t, func() error {
+		nodetest.Until(t, func() error {
 			_, err := caller.Request(subject, nil, time.Second)
-			return errorUnless(errors.Is(err, want), "a request over the link = %v, want %v", err, want)
+			return nodetest.ErrorUnless(errors.Is(err, want), "a request over the link = %v, want %v", err, want)
 		})
 	}
 }
@@ -95,7 +93,7 @@ type linkedFabric struct {
 
 func newLinkedFabric(t *testing.T, link serverLink, coordinatorSide int) *linkedFabric {
 	f := &linkedFabric{t: t, link: link, env: fmt.Sprint("side", coordinatorSide), paths: map[*fabric.Node]*natstest.Proxy{}}
-	leave(t, f.join("creator", 0))
+	nodetest.Leave(t, f.join("creator", 0))
 	f.coordinator = f.join("coordinator", coordinatorSide)
 	f.remote = f.join("remote", 1-coordinatorSide)
 	f.neighbor = f.join("neighbor", coordinatorSide)
@@ -105,7 +103,7 @@ func newLinkedFabric(t *testing.T, link serverLink, coordinatorSide int) *linked
 	natstest.Must(balance.Join(t.Context(), f.remote, balance.Config{Group: "work"}))(t)
 	for n := range f.paths {
 		if n.Context().Err() == nil {
-			awaitView(t, n, hasMembers(4))
+			nodetest.AwaitView(t, n, nodetest.HasMembers(4))
 		}
 	}
 	return f
@@ -114,7 +112,7 @@ func newLinkedFabric(t *testing.T, link serverLink, coordinatorSide int) *linked
 func (f *linkedFabric) join(pid fabric.PID, side int) *fabric.Node {
 	f.t.Helper()
 	path := natstest.NewProxy(f.t, f.link.addrs[side], 1)
-	n := join(f.t, "nats://"+path.Addr(), pid, withLease(unexpiringLease), func(c *fabric.Config) {
+	n := nodetest.Join(f.t, "nats://"+path.Addr(), pid, nodetest.WithLease(nodetest.UnexpiringLease), func(c *fabric.Config) {
 		c.Env = f.env
 		c.Domain = f.link.domain
 		c.NATS = []nats.Option{nats.IgnoreDiscoveredServers()}
@@ -133,37 +131,6 @@ func (f *linkedFabric) crash(n *fabric.Node) {
 	f.t.Cleanup(leaving.Wait)
 }
 
-// recordChanges returns a function that lists the changes of n's view since this call.
-func recordChanges(t *testing.T, n *fabric.Node) (changes func() []string) {
-	var mu sync.Mutex // guards seen
-	var seen []string
-	synced := make(chan struct{})
-
-	var reader sync.WaitGroup
-	t.Cleanup(reader.Wait)
-	reader.Go(func() {
-		for c, err := range n.Changes(t.Context()) {
-			mu.Lock()
-			switch {
-			case err != nil:
-			case c.Kind == fabric.Synced:
-				seen = nil
-				close(synced)
-			default:
-				seen = append(seen, fmt.Sprint(c.Member.PID, " ", c.Kind))
-			}
-			mu.Unlock()
-		}
-	})
-	natstest.Await(t, "the first view", synced)
-
-	return func() []string {
-		mu.Lock()
-		defer mu.Unlock()
-		return slices.Clone(seen)
-	}
-}
-
 // While a gateway or a leaf node reconnects, its server reports "no responders" for everybody behind
 // it. That fails no member and replaces no coordinator, on whichever side the coordinator is. A crash
 // in the coordinator's own cluster is still noticed long before the lease expires.
@@ -178,7 +145,7 @@ func TestLostServerLinkFailsNoMember(t *testing.T) {
 			fabrics := []*linkedFabric{newLinkedFabric(t, link, 0), newLinkedFabric(t, link, 1)}
 			changes := map[*linkedFabric]func() []string{}
 			for _, f := range fabrics {
-				changes[f] = recordChanges(t, f.neighbor)
+				changes[f] = nodetest.RecordChanges(t, f.neighbor)
 			}
 
 			for _, p := range link.proxies {
@@ -210,11 +177,11 @@ func (f *linkedFabric) checkUnchanged(changes func() []string) {
 		f.t.Errorf("%s: the changes are %q, want %q", f.env, got, want)
 	}
 
-	snapshot := natstest.Must(status.Read(natstest.Within(f.t, waitTimeout), status.Config{Node: late}))(f.t)
+	snapshot := natstest.Must(status.Read(natstest.Within(f.t, nodetest.WaitTimeout), status.Config{Node: late}))(f.t)
 	if got, want := snapshot.Coordinator.PID, f.coordinator.PID(); got != want {
 		f.t.Errorf("%s: the coordinator is %q, want %q", f.env, got, want)
 	}
-	leave(f.t, late)
+	nodetest.Leave(f.t, late)
 }
 
 // checkCrashesAreNoticed crashes two members whose absence only the remote member can find. It must
@@ -225,9 +192,9 @@ func (f *linkedFabric) checkCrashesAreNoticed() {
 	}
 
 	f.crash(f.victim)
-	until(f.t, func() error {
+	nodetest.Until(f.t, func() error {
 		_ = f.remote.Send(f.t.Context(), f.victim.PID(), nil) // its 503 is the evidence
-		return errorUnless(!isMember(f.victim), "%s: the victim is still a member", f.env)
+		return nodetest.ErrorUnless(!isMember(f.victim), "%s: the victim is still a member", f.env)
 	})
 
 	f.crash(f.coordinator)

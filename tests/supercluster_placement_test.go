@@ -9,6 +9,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // A placedFabric has its bucket in the first region. Everything else is done from the second.
@@ -35,9 +36,9 @@ func TestStreamsFollowTheBucket(t *testing.T) {
 			}
 			f := &placedFabric{
 				t: t, cluster: c, js: natstest.JetStream(t, natstest.Dial(t, c.RegionURL(0))), placement: placement,
-				remote: config(c.RegionURL(1), "admin", tune), prefix: "fab_t_" + env,
+				remote: nodetest.Config(c.RegionURL(1), "admin", tune), prefix: "fab_t_" + env,
 			}
-			leave(t, join(t, c.RegionURL(0), "creator", tune))
+			nodetest.Leave(t, nodetest.Join(t, c.RegionURL(0), "creator", tune))
 			bucket := f.configOf("KV_" + f.prefix)
 			bucket.Placement = placement
 			natstest.UpdateStream(t, f.js, bucket)
@@ -45,7 +46,7 @@ func TestStreamsFollowTheBucket(t *testing.T) {
 			f.checkMail()
 			f.checkHistory()
 			if placement != nil {
-				join(t, c.RegionURL(1), "survivor", tune)
+				nodetest.Join(t, c.RegionURL(1), "survivor", tune)
 				natstest.DeleteStream(t, f.js, bucket.Name)
 				f.checkPlace("after its loss", bucket.Name)
 			}
@@ -55,7 +56,7 @@ func TestStreamsFollowTheBucket(t *testing.T) {
 
 func (f *placedFabric) checkMail() {
 	mail, dead := f.prefix+"_mail", f.prefix+"_dead"
-	natstest.Check(f.t, fabric.CreateMailboxes(natstest.Within(f.t, waitTimeout), f.remote, "a"))
+	natstest.Check(f.t, fabric.CreateMailboxes(natstest.Within(f.t, nodetest.WaitTimeout), f.remote, "a"))
 	f.checkPlace("when it is new", mail)
 	f.checkPlace("when it is new", dead)
 
@@ -63,7 +64,7 @@ func (f *placedFabric) checkMail() {
 	highNumbers.FirstSeq = 1 << 40
 	natstest.DeleteStream(f.t, f.js, dead)
 	natstest.CreateStream(f.t, f.js, highNumbers)
-	if changes := natstest.Must(fabric.RenewMail(natstest.Within(f.t, waitTimeout), f.remote, false))(f.t); len(changes) != 1 {
+	if changes := natstest.Must(fabric.RenewMail(natstest.Within(f.t, nodetest.WaitTimeout), f.remote, false))(f.t); len(changes) != 1 {
 		f.t.Errorf("RenewMail = %v, want one change", changes)
 	}
 	f.checkPlace("after RenewMail", dead)
@@ -71,16 +72,16 @@ func (f *placedFabric) checkMail() {
 
 func (f *placedFabric) checkHistory() {
 	history := f.prefix + "_history"
-	natstest.Check(f.t, fabric.Record(natstest.Within(f.t, waitTimeout), f.remote, 0)) // the creator may have left too soon
+	natstest.Check(f.t, fabric.Record(natstest.Within(f.t, nodetest.WaitTimeout), f.remote, 0)) // the creator may have left too soon
 	natstest.DeleteStream(f.t, f.js, history)
-	natstest.Check(f.t, fabric.Record(natstest.Within(f.t, waitTimeout), f.remote, 0))
+	natstest.Check(f.t, fabric.Record(natstest.Within(f.t, nodetest.WaitTimeout), f.remote, 0))
 	f.checkPlace("when it is new", history)
 
 	edited := f.configOf(history)
 	edited.MaxAge = 30 * 24 * time.Hour
 	natstest.UpdateStream(f.t, f.js, edited)
 	const size = 2 << 20
-	natstest.Check(f.t, fabric.Record(natstest.Within(f.t, waitTimeout), f.remote, size))
+	natstest.Check(f.t, fabric.Record(natstest.Within(f.t, nodetest.WaitTimeout), f.remote, size))
 	f.checkPlace("after a change of its size", history)
 	if got := f.configOf(history); got.MaxAge != edited.MaxAge || got.MaxBytes != size {
 		f.t.Errorf("the history keeps %d bytes for %v, want %d for the operator's %v", got.MaxBytes, got.MaxAge, size, edited.MaxAge)
@@ -90,7 +91,7 @@ func (f *placedFabric) checkHistory() {
 // infoOf waits until a stream exists.
 func (f *placedFabric) infoOf(stream string) (info *jetstream.StreamInfo) {
 	f.t.Helper()
-	until(f.t, func() error {
+	nodetest.Until(f.t, func() error {
 		st, err := f.js.Stream(natstest.Within(f.t, 2*time.Second), stream)
 		if err == nil {
 			info = st.CachedInfo()

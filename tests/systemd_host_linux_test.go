@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // hostTimeout limits a boot, a shutdown and a command on a systemdHost.
@@ -43,7 +44,7 @@ func buildDeb(t *testing.T, source string) (path string) {
 	dir := t.TempDir()
 	config := string(must(os.ReadFile(filepath.Join(source, ".goreleaser.yaml"))))
 	config = regexp.MustCompile(`goos: \[.*\]\n +goarch: \[.*\]`).ReplaceAllString(config, "targets: [linux_"+runtime.GOARCH+"]")
-	write(t, filepath.Join(dir, "config.yaml"), []byte(config+"dist: "+filepath.Join(dir, "dist")+"\n"))
+	nodetest.Write(t, filepath.Join(dir, "config.yaml"), []byte(config+"dist: "+filepath.Join(dir, "dist")+"\n"))
 
 	cmd := exec.Command("goreleaser", "release", "--snapshot", "--skip=archive", "--config", filepath.Join(dir, "config.yaml"))
 	cmd.Dir = source

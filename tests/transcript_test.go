@@ -19,6 +19,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/checkout"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // anyOutput is the line of a transcript that stands for any further output.
@@ -41,7 +42,7 @@ func TestTranscripts(t *testing.T) {
 				for _, b := range checkout.Blocks(doc) {
 					switch {
 					case b.FileName() != "":
-						write(t, filepath.Join(s.dir, b.FileName()), []byte(b.Text))
+						nodetest.Write(t, filepath.Join(s.dir, b.FileName()), []byte(b.Text))
 					case b.Lang == "diff":
 						s.patchMain(b.Text)
 					case b.Lang == "console":
@@ -134,7 +135,7 @@ func (s *shellSession) patchMain(diff string) {
 	if n := strings.Count(source, before); n != 1 {
 		s.t.Fatalf("main.go has the context of this diff %d times, want once:\n%s", n, diff)
 	}
-	write(s.t, path, []byte(strings.Replace(source, before, after, 1)))
+	nodetest.Write(s.t, path, []byte(strings.Replace(source, before, after, 1)))
 }
 
 // replay types the commands of a transcript one by one. It waits until each has exited or gone to the

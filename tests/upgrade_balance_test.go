@@ -15,6 +15,7 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // A member of this build has one slow call during a rebalance and a shutdown. It shares its group
@@ -44,10 +45,10 @@ func TestSlowCallAcrossReleases(t *testing.T) {
 					spawn(t, "old", cmd, func([]byte) {})
 				},
 				"new": func() {
-					go balance.Run(t.Context(), join(t, url, "new", inShop), cfg, func(context.Context, *balance.Task) error { return nil })
+					go balance.Run(t.Context(), nodetest.Join(t, url, "new", inShop), cfg, func(context.Context, *balance.Task) error { return nil })
 				},
 				"slow": func() {
-					go balance.Run(slowCtx, join(t, url, "slow", inShop), cfg, func(ctx context.Context, task *balance.Task) error {
+					go balance.Run(slowCtx, nodetest.Join(t, url, "slow", inShop), cfg, func(ctx context.Context, task *balance.Task) error {
 						calls.Add(1)
 						<-ctx.Done()
 						if slowTask.CompareAndSwap(nil, task) {
@@ -58,7 +59,7 @@ func TestSlowCallAcrossReleases(t *testing.T) {
 				},
 			}
 
-			observer := natstest.Must(balance.Observe(t.Context(), join(t, url, "observer", inShop), balance.Config{Group: cfg.Group}))(t)
+			observer := natstest.Must(balance.Observe(t.Context(), nodetest.Join(t, url, "observer", inShop), balance.Config{Group: cfg.Group}))(t)
 			awaitOthers := func(when string, want int) {
 				t.Helper()
 				natstest.Eventually(t, fmt.Sprint(want, " partitions at the other members ", when), func() bool {

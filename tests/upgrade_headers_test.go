@@ -14,6 +14,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
@@ -40,7 +41,7 @@ func TestHeadersReachEarlierReleases(t *testing.T) {
 		t.Run(r.version, func(t *testing.T) {
 			s := natstest.Start(t)
 			old := joinControlledMember(t, r, controlledMemberConfig{PID: "old", URL: s.URL(), Lease: headerTestLease, Mailbox: true})
-			sender := join(t, s.URL(), "new", func(c *fabric.Config) { c.Lease = headerTestLease })
+			sender := nodetest.Join(t, s.URL(), "new", func(c *fabric.Config) { c.Lease = headerTestLease })
 			awaitMembership(t, sender, "old", true)
 			observer := s.Connect()
 
@@ -66,7 +67,7 @@ func sendHeaderBurst(t *testing.T, sender *fabric.Node, old *memberController, w
 	const messages = 100
 	modes := map[string]fabric.Mode{"reliable": fabric.Reliable, "acked": fabric.Acked, "durable": fabric.Durable}
 	text := func(i int) string { return fmt.Sprint(way, " ", round, " ", i) }
-	ctx := natstest.Within(t, waitTimeout)
+	ctx := natstest.Within(t, nodetest.WaitTimeout)
 	var wg sync.WaitGroup
 	for i := range messages {
 		m := &fabric.Message{To: old.pid, Mode: modes[way], Data: []byte(text(i))}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // Release 0.4.0 has locks, but neither revocations nor the times of waiters.
@@ -19,7 +20,7 @@ func TestLocksBesideRelease040(t *testing.T) {
 		return launchBuild(t, program, url, "lock", "x", "-i", pid, "--ttl", "1m", "--", "sh", "-c", "echo holding; exec sleep 100")
 	}
 	run := func(line string) (output string, code int) {
-		cmd := exec.CommandContext(natstest.Within(t, waitTimeout), now, strings.Fields(line)...)
+		cmd := exec.CommandContext(natstest.Within(t, nodetest.WaitTimeout), now, strings.Fields(line)...)
 		cmd.Env = append(os.Environ(), "FABRIC_SERVER="+url, "FABRIC_CLUSTER=t")
 		out, _ := cmd.CombinedOutput()
 		return string(out), cmd.ProcessState.ExitCode()

@@ -20,6 +20,7 @@ import (
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 	"github.com/natsfabric/natsfabric/internal/ops/permission"
 )
 
@@ -30,21 +31,21 @@ func releaseBeforeAliases() *release {
 
 // withOldPermissions returns the fabric shop on a server whose accounts that release has printed,
 // and the URL for its user "old". The user "narrow" may only use the service stock.
-func withOldPermissions(t *testing.T) (r *securedFabric, oldURL string) {
-	r = &securedFabric{t: t, layout: permission.Shared, base: fabric.Config{Cluster: "shop"}, password: "secret", roles: map[fabric.PID]fabric.Role{
+func withOldPermissions(t *testing.T) (r *nodetest.SecuredFabric, oldURL string) {
+	r = &nodetest.SecuredFabric{T: t, Layout: permission.Shared, Base: fabric.Config{Cluster: "shop"}, Password: "secret", Roles: map[fabric.PID]fabric.Role{
 		"root": fabric.RoleAdmin, "old": fabric.RoleAdmin, "c1": fabric.RoleCandidate,
 		"m1": fabric.RoleMember, "m2": fabric.RoleMember, "narrow": fabric.RoleMember, "o1": fabric.RoleObserver,
 	}}
 	args := []string{"permissions", "-k", "shop", "--accounts", "shared", "--only-service", "narrow=stock"}
-	for pid, role := range r.roles {
+	for pid, role := range r.Roles {
 		args = append(args, fmt.Sprint(pid, "=", role))
 	}
 	accounts := run(t, releaseBeforeAliases().fabricNode(t), args...)
-	accounts = regexp.MustCompile(`\$FABRIC_PASSWORD_\w+`).ReplaceAllString(accounts, r.password)
+	accounts = regexp.MustCompile(`\$FABRIC_PASSWORD_\w+`).ReplaceAllString(accounts, r.Password)
 
-	r.server = natstest.Start(t, withServerConfig(t, accounts))
-	r.createBucket()
-	return r, strings.Replace(r.server.URL(), "//", "//old:"+r.password+"@", 1)
+	r.Server = natstest.Start(t, nodetest.WithServerConfig(t, accounts))
+	r.CreateBucket()
+	return r, strings.Replace(r.Server.URL(), "//", "//old:"+r.Password+"@", 1)
 }
 
 func replyWith(text string) func(context.Context, *fabric.Message) ([]byte, error) {
@@ -64,8 +65,8 @@ func TestComponentsBesideAnEarlierRelease(t *testing.T) {
 	carts := old.program(t, "carts", "build", "./examples/carts")
 	t.Parallel()
 	r, oldURL := withOldPermissions(t)
-	ctx := natstest.Within(t, waitTimeout)
-	node, client := r.join("c1"), r.join("m1")
+	ctx := natstest.Within(t, nodetest.WaitTimeout)
+	node, client := r.Join("c1"), r.Join("m1")
 	go node.Handle(ctx, 8, replyWith(""))
 	natstest.Check(t, node.SetMetaKey(ctx, "zone", "eu"))
 
@@ -108,7 +109,7 @@ func TestComponentsBesideAnEarlierRelease(t *testing.T) {
 	shop.until("the reply of OnRequest", func() bool {
 		return slices.ContainsFunc(lines, func(line string) bool { return strings.Contains(line, "has [new] <nil>") })
 	})
-	checkNoViolations(t, r.server)
+	nodetest.CheckNoViolations(t, r.Server)
 }
 
 func TestGoneMembersBesideAnEarlierRelease(t *testing.T) {
@@ -119,7 +120,7 @@ func TestGoneMembersBesideAnEarlierRelease(t *testing.T) {
 	ctx := t.Context()
 	old := launchBuild(t, program, oldURL, "run", "-k", "shop", "-i", "old", "--ttl", "15s", "--serve", "stock")
 	old.awaitOutput("joined") // so it coordinates
-	replica, caller := r.join("c1"), r.join("o1")
+	replica, caller := r.Join("c1"), r.Join("o1")
 	go replica.Serve(ctx, "stock", 1, replyWith(""))
 	awaitReplyFrom := func(pid fabric.PID) {
 		t.Helper()
@@ -129,18 +130,18 @@ func TestGoneMembersBesideAnEarlierRelease(t *testing.T) {
 		})
 	}
 
-	leaver := r.join("m2")
+	leaver := r.Join("m2")
 	awaitMembership(t, caller, "m2", true)
 	go func() {
 		leaver.Receive(ctx)
 		leaver.Leave(ctx)
 	}()
-	if _, err := caller.Request(natstest.Within(t, waitTimeout), "m2", nil); !errors.Is(err, fabric.ErrUnknownOutcome) {
+	if _, err := caller.Request(natstest.Within(t, nodetest.WaitTimeout), "m2", nil); !errors.Is(err, fabric.ErrUnknownOutcome) {
 		t.Errorf("a request to a member that leaves: %v, want ErrUnknownOutcome", err)
 	}
 
-	link := r.server.Link()
-	frozen := r.join("m1", func(c *fabric.Config) {
+	link := r.Server.Link()
+	frozen := r.Join("m1", func(c *fabric.Config) {
 		c.Lease = 3 * time.Second
 		c.NATS = append(c.NATS, nats.InProcessServer(link), nats.NoReconnect())
 	})
@@ -159,18 +160,18 @@ func TestGoneMembersBesideAnEarlierRelease(t *testing.T) {
 	for range 100 {
 		natstest.Must(caller.Anycast(ctx, "stock", nil))(t)
 	}
-	checkNoViolations(t, r.server)
+	nodetest.CheckNoViolations(t, r.Server)
 
 	// A user that may not use aliases still serves and calls under the plain name.
 	link.Kill()
-	narrow := r.join("narrow")
+	narrow := r.Join("narrow")
 	natstest.Check(t, replica.Drain(ctx))
 	go narrow.Serve(ctx, "stock", 1, replyWith(""))
 	awaitReplyFrom("narrow")
 	for range 100 {
 		natstest.Must(narrow.Anycast(ctx, "stock", nil))(t)
 	}
-	if got := len(r.server.Violations()); got > 2 {
-		t.Errorf("%d violations, want one of the replica and one of the caller:\n%s", got, r.server.Logs())
+	if got := len(r.Server.Violations()); got > 2 {
+		t.Errorf("%d violations, want one of the replica and one of the caller:\n%s", got, r.Server.Logs())
 	}
 }

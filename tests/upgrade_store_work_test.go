@@ -16,6 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // storeJobPeriod is the period of the jobs in a store. It has not ended when a test opens the store
@@ -66,7 +67,7 @@ func (o *openedStore) checkRuns(n *fabric.Node) {
 		"paused":    {{result: "interrupted"}, {result: "interrupted", resumed: true}},
 	} {
 		var got []summary
-		for _, r := range natstest.Must(o.job(n, name).Runs(natstest.Within(o.t, waitTimeout)))(o.t) {
+		for _, r := range natstest.Must(o.job(n, name).Runs(natstest.Within(o.t, nodetest.WaitTimeout)))(o.t) {
 			got = append(got, summary{result: r.Result(), retry: r.Retry, manual: r.Manual, resumed: !r.Continues.IsZero()})
 		}
 		if !slices.Equal(got, want) {
@@ -79,7 +80,7 @@ func (o *openedStore) checkRuns(n *fabric.Node) {
 func (o *openedStore) checkDueJobs(n *fabric.Node) {
 	for name, want := range map[string]bool{"succeeded": false, "failed": false, "canceled": false, "manual": true} {
 		ran := false
-		_, err := o.job(n, name).Once(natstest.Within(o.t, waitTimeout), storeJobPeriod, func(context.Context, *election.Term) error {
+		_, err := o.job(n, name).Once(natstest.Within(o.t, nodetest.WaitTimeout), storeJobPeriod, func(context.Context, *election.Term) error {
 			ran = true
 			return nil
 		})
@@ -102,7 +103,7 @@ func (o *openedStore) checkPausedJob(n *fabric.Node) {
 		return err
 	}
 
-	ctx := natstest.Within(o.t, waitTimeout)
+	ctx := natstest.Within(o.t, nodetest.WaitTimeout)
 	job := o.job(n, "paused")
 	_, err := job.Once(ctx, storeJobPeriod, resume)
 	if paused, ok := errors.AsType[*election.PausedError](err); !ok || paused.Pause.Reason != "new disks" {
@@ -122,7 +123,7 @@ func (o *openedStore) checkPausedJob(n *fabric.Node) {
 // checkConsumerGroup checks that the group handles only the waiting messages, and then retries the
 // skipped one on request.
 func (o *openedStore) checkConsumerGroup(n *fabric.Node) {
-	ctx, stop := context.WithCancel(natstest.Within(o.t, waitTimeout))
+	ctx, stop := context.WithCancel(natstest.Within(o.t, nodetest.WaitTimeout))
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
@@ -143,11 +144,11 @@ func (o *openedStore) checkConsumerGroup(n *fabric.Node) {
 		}
 	})
 	awaitHandled := func(want ...uint64) {
-		until(o.t, func() error {
+		nodetest.Until(o.t, func() error {
 			mu.Lock()
 			defer mu.Unlock()
 			slices.Sort(handled)
-			return errorUnless(slices.Equal(handled, want), "the group has handled the messages %v, want %v", handled, want)
+			return nodetest.ErrorUnless(slices.Equal(handled, want), "the group has handled the messages %v, want %v", handled, want)
 		})
 	}
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
 // TestMixedStreams: the streams of this build work with each release up to 0.3.0 at the other end. TestMixedMessages
@@ -25,24 +26,24 @@ func TestMixedStreams(t *testing.T) {
 		}
 		t.Run(r.version, func(t *testing.T) {
 			t.Parallel()
-			s, ctx := natstest.Start(t), natstest.Within(t, waitTimeout)
+			s, ctx := natstest.Start(t), natstest.Within(t, nodetest.WaitTimeout)
 			old := joinControlledMember(t, r, controlledMemberConfig{PID: "old", URL: s.URL(), Lease: 5 * time.Second})
 
 			// The old reader takes 64 streams that have no data yet, rejects the next, and learns of the writer's Leave.
-			writer := join(t, s.URL(), "writer")
+			writer := nodetest.Join(t, s.URL(), "writer")
 			for range 64 {
 				natstest.Check(t, natstest.Must(writer.OpenStream(ctx, "old", "idle", -1))(t).AwaitAccept(ctx))
 			}
 			if err := natstest.Must(writer.OpenStream(ctx, "old", "", -1))(t).AwaitAccept(ctx); !errors.Is(err, fabric.ErrStreamAborted) {
 				t.Errorf("AwaitAccept of stream 65 = %v, want ErrStreamAborted", err)
 			}
-			leave(t, writer)
+			nodetest.Leave(t, writer)
 			if w := old.await("the end of a stream", func(w memberReport) bool { return w.Kind == "stream" }); !strings.Contains(w.Err, "aborted") {
 				t.Errorf("the old reader got %q, want an abort", w.Err)
 			}
 
 			// A new reader learns from its view that the old writer has crashed.
-			reader := join(t, s.URL(), "reader")
+			reader := nodetest.Join(t, s.URL(), "reader")
 			old.start(memberCommand{Do: "stream", To: "reader", Name: "file", Text: "stream", Size: 16 << 20})
 			in := natstest.Must(reader.AcceptStream(ctx))(t)
 			natstest.Check(t, old.cmd.Process.Signal(syscall.SIGKILL))

@@ -1,0 +1,121 @@
+package contract
+
+import (
+	"context"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/balance"
+	"github.com/natsfabric/natsfabric/consume"
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// This file sets up what the calls in outageRows need.
+
+func errorOfBegin(_ election.Run, _ bool, err error) error { return err }
+
+func noWork(context.Context) error { return nil }
+
+func (c *outageCell) election() *election.Election { return workElection(c.a) }
+
+// adminConfig is for calls that make their own connection.
+func (c *outageCell) adminConfig() fabric.Config { return c.config("admin", c.link) }
+
+func (c *outageCell) term() *election.Term {
+	return natstest.Must(c.election().Campaign(c.t.Context()))(c.t)
+}
+
+// job returns a term that has begun a run.
+func (c *outageCell) job() *election.Term {
+	term := c.term()
+	natstest.Check(c.t, errorOfBegin(term.Begin(c.t.Context(), time.Hour)))
+	return term
+}
+
+// withJob makes b run a job once.
+func (c *outageCell) withJob() *outageCell {
+	natstest.Check(c.t, runOnce(c.t.Context(), c.b, noWork))
+	return c
+}
+
+// withCandidate makes b campaign.
+func (c *outageCell) withCandidate() *outageCell {
+	c.background(func(ctx context.Context) {
+		runLead(ctx, c.b, func(ctx context.Context) error { <-ctx.Done(); return nil })
+	})
+	return c
+}
+
+func (c *outageCell) withService() *outageCell {
+	c.background(func(ctx context.Context) { c.b.Serve(ctx, "greet", 1, answerAfter(0)) })
+	return c
+}
+
+// withMail creates the mail streams, and a mailbox for b.
+func (c *outageCell) withMail() *outageCell {
+	natstest.Check(c.t, fabric.CreateMailboxes(c.t.Context(), c.adminConfig(), "b"))
+	return c
+}
+
+// request returns a request that a has received.
+func (c *outageCell) request() *fabric.Message {
+	c.background(func(ctx context.Context) { c.b.Request(ctx, "a", nil) })
+	return natstest.Must(c.a.Receive(c.t.Context()))(c.t)
+}
+
+var outageGroup = balance.Config{Group: "work", Partitions: 1, Mode: balance.StrictIndex, OnRevoke: func(context.Context, []int) {}}
+
+// group makes node a member. The first member has the only partition.
+func (c *outageCell) group(node *fabric.Node) *balance.Group {
+	g := natstest.Must(balance.Join(c.t.Context(), node, outageGroup))(c.t)
+	time.Sleep(time.Second)
+	return g
+}
+
+// task returns the task of a call of balance.Run on a, which lasts until the test ends.
+func (c *outageCell) task() *balance.Task {
+	tasks := make(chan *balance.Task, 1)
+	c.background(func(ctx context.Context) {
+		balance.Run(ctx, c.a, outageGroup, func(ctx context.Context, task *balance.Task) error {
+			offer(tasks, task)
+			<-ctx.Done()
+			return nil
+		})
+	})
+	return natstest.Await(c.t, "the task", tasks)
+}
+
+// withGroup gives b the partition.
+func (c *outageCell) withGroup() *outageCell {
+	c.group(c.b)
+	return c
+}
+
+// stream creates a stream with one message, and returns a client that shares the link of a.
+func (c *outageCell) stream() jetstream.JetStream {
+	js := natstest.Must(c.a.JetStream(c.t.Context()))(c.t)
+	c.t.Cleanup(js.Conn().Close)
+	natstest.CreateStream(c.t, js, jetstream.StreamConfig{Name: "WORK", Subjects: []string{"work.>"}})
+	natstest.Must(js.Publish(c.t.Context(), "work.ada", nil))(c.t)
+	return js
+}
+
+func (c *outageCell) publisher() *election.StreamPublisher {
+	return natstest.Must(election.FenceStream(c.t.Context(), c.stream(), c.term(), "WORK", "work.fence"))(c.t)
+}
+
+var outageConsumer = consume.Config{Stream: "WORK", Group: "work", KeyToken: 2}
+
+func (c *outageCell) consumer() *consume.Consumer {
+	c.stream()
+	return natstest.Must(consume.Join(c.t.Context(), c.a, outageConsumer))(c.t)
+}
+
+// withConsumerGroup creates a consumer group without members.
+func (c *outageCell) withConsumerGroup() *outageCell {
+	natstest.Check(c.t, c.consumer().Leave(c.t.Context()))
+	return c
+}
