@@ -32,7 +32,7 @@ func TestBackupsOfEarlierReleases(t *testing.T) {
 }
 
 func TestStoresOfEarlierReleasesBackedUp(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	eachStore(t, func(t *testing.T, file string) {
 		dir, facts := unpackStore(t, file)
 		var saved bytes.Buffer

@@ -19,7 +19,7 @@ import (
 // TestCallbackContract checks "Your work gets time to finish" of the guarantees for every kind of callback, in every
 // situation. In each cell the node a runs the work, and the node b waits to be its successor.
 func TestCallbackContract(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	movable := func(col callbackColumn) bool { return col.move != nil }
 	awaited := func(col callbackColumn) bool { return !col.leaveStops }
 	for _, row := range []struct {

@@ -94,7 +94,7 @@ func (c *callbackCell) checkOutageIsNoHang() {
 // TestOverdueWork has the situations that are not in TestCallbackContract. In each, the work on
 // the node a never returns.
 func TestOverdueWork(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	joinGroup := func(ctx context.Context, node *fabric.Node, cfg balance.Config) {
 		cfg.Group = "work"
 		if g, err := balance.Join(ctx, node, cfg); err == nil {

@@ -52,7 +52,7 @@ var (
 // TestClosedContract checks "Calls behave alike on a node that has left" of the guarantees for every
 // public call that takes a context. It runs the rows of TestOutageContract in other situations.
 func TestClosedContract(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	for _, row := range outageRows {
 		if row.want == dialCall || row.name == "status.Read with Conn" { // they need no open node
 			continue
@@ -106,7 +106,7 @@ func waitsForOthers(name string, c callContract) bool {
 
 // TestWaitingCallsEndWithTheNode closes the node while a call waits for another process.
 func TestWaitingCallsEndWithTheNode(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	calls := map[string]func(*outageCell) error{
 		"election.Election.Campaign":  func(c *outageCell) error { return errorOf(c.election().Campaign(c.withSlow(runLead).begin())) },
 		"election.Election.AskResign": func(c *outageCell) error { return errorOf(c.election().AskResign(c.withSlow(runLead).begin())) },
@@ -265,7 +265,7 @@ func (c *outageCell) inStream() *fabric.InStream {
 // TestClosedContractWithoutContext is TestClosedContract for the remaining calls. None may panic.
 // While the node is leaving, each may succeed or fail with ErrClosed.
 func TestClosedContractWithoutContext(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	for name, situation := range map[string]func(*outageCell) context.Context{"leaving": (*outageCell).leaving, "left": (*outageCell).left} {
 		for _, row := range closedRows {
 			natstest.RunBubble(t, row.name+"/"+name, func(t *testing.T, s *natstest.Server) {
@@ -319,7 +319,7 @@ var closedExemptions = map[string]string{
 // TestClosedContractIsComplete covers the calls without a context. TestOutageContractIsComplete
 // covers the others.
 func TestClosedContractIsComplete(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	api := publicFuncs(t)
 	usesNode := map[string]bool{} // the types that have I/O, an end or a lease
 	for _, f := range api {

@@ -83,7 +83,7 @@ var writeStalls = map[string]writeStall{
 // After a write without a reply, the next call first rewrites its fence. That must neither make
 // each timeout cause the next, nor fail a call whose deadline outlasts the stall.
 func TestFencedWritesRecoverFromAStall(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	for callName, call := range fencedWrites {
 		for stallName, stall := range writeStalls {
 			for _, writers := range []int{1, 4} {

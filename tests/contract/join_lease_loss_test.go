@@ -13,7 +13,7 @@ import (
 
 // A join begins under one incarnation, which another member ends before the first record is stored.
 func TestGroupJoinOutlastsALostLease(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	// Each function returns nil when the member has got work.
 	for name, joinGroup := range map[string]func(*outageCell) error{
 		"balance.Run": func(c *outageCell) error {

@@ -43,7 +43,7 @@ const (
 
 // TestOutageContract checks "Calls behave alike in an outage" of the guarantees for every public call.
 func TestOutageContract(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	for _, row := range outageRows {
 		for _, situation := range []struct {
 			name  string
@@ -199,7 +199,7 @@ var outageExemptions = map[string]string{
 }
 
 func TestOutageContractIsComplete(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	var rows []string
 	for _, row := range outageRows {
 		rows = append(rows, row.name)

@@ -13,7 +13,7 @@ import (
 // TestTimeAfterDeadline checks the bounds that the comments of some calls give for an outage. The
 // outage begins while the call has something to store.
 func TestTimeAfterDeadline(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	const jobBound = outageLease // and at least 15 s
 	for _, row := range []struct {
 		name                 string

@@ -29,7 +29,7 @@ func isRetryable(err error) bool {
 }
 
 func TestReadsWithoutALeader(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	for _, row := range outageRows {
 		if row.want != readCall {
 			continue
@@ -49,7 +49,7 @@ func TestReadsWithoutALeader(t *testing.T) {
 
 // Only the meta leader lists consumers, so these calls depend on it even if every stream has a leader.
 func TestListingMailboxesWithoutAMetaLeader(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	const listing = "$JS.API.CONSUMER.NAMES.>"
 	for name, call := range map[string]func(context.Context, *fabric.Node) error{
 		"Durable broadcast": nodetest.BroadcastDurable,

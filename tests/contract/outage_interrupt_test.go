@@ -25,7 +25,7 @@ const (
 // TestInterruptedCalls checks "An interrupted call says what it may have done" of the guarantees.
 // It gives each public call a deadline at every half round trip of its exchange with the server.
 func TestInterruptedCalls(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	interruptAllCalls(t, func(t *testing.T, after time.Duration) context.Context { return natstest.Within(t, after) })
 }
 

@@ -25,7 +25,7 @@ import (
 // runs in the caller's goroutine. The panic must reach the caller at once. Then the same call must
 // work again, on the same node or on its peer, and the node must have nothing left to wait for.
 func TestPanicContract(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	for _, row := range panicRows {
 		for _, successor := range []string{"same node", "peer"} {
 			natstest.RunBubble(t, row.name+"/"+successor, func(t *testing.T, s *natstest.Server) {
@@ -332,7 +332,7 @@ var panicExemptions = map[string]string{
 }
 
 func TestPanicContractIsComplete(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	var rows []string
 	for _, row := range panicRows {
 		rows = append(rows, row.name)

@@ -22,7 +22,7 @@ import (
 // and does so again after its successor. It still trusts its lease then, like a process that was
 // paused between its check of the lease and its write.
 func TestReplacedProcessKeepsOffItsSuccessorsRecords(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	for _, row := range []struct {
 		key   string
 		takes time.Duration // until the record is written

@@ -26,7 +26,7 @@ import (
 // object. The node a ends its object, and at once creates one with the same name, while the node b
 // uses that name too. The new object is left alone for a while, and must then work.
 func TestRestartContract(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	for _, row := range restartRows {
 		for _, what := range []string{"object", "node"} {
 			natstest.RunBubble(t, row.name+"/"+what, func(t *testing.T, s *natstest.Server) {
@@ -417,7 +417,7 @@ var restartExemptions = map[string]string{
 }
 
 func TestRestartContractIsComplete(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	api := publicFuncs(t)
 	var rows []string
 	for _, row := range restartRows {

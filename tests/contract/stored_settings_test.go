@@ -46,7 +46,7 @@ const (
 
 // Each setting that is stored with a group, job, lock or mailbox is adopted, refused or warned of.
 func TestStoredSettingsAreNeverIgnoredSilently(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	type (
 		group    = balance.Config
 		consumer = consume.Config

@@ -22,7 +22,7 @@ import (
 // The stream OUT gets a leader's fence, and the progress of a group and of its reset. A second group
 // consumes it, and must see only the two messages of the program.
 func TestOwnRecordsReachNoHandler(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	for name, tt := range map[string]struct {
 		atLeastOnce, partitioned bool
 		unmarked                 bool // the records are stored as release 0.9.0 stores them

@@ -44,7 +44,7 @@ type progressReport func(unit int, progress uint64)
 
 // No cleanup or recovery may depend on a member that keeps running.
 func TestWorkNeedsNoLongLivedMember(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	type (
 		group    = balance.Config
 		consumer = consume.Config

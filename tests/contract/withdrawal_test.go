@@ -48,7 +48,7 @@ func takeStreamKey(t *testing.T, node *fabric.Node) func(context.Context) error 
 // TestWithdrawalOutlivesItsContext checks that whatever a living node gives up becomes free, even if
 // the call fails. The lease outlasts the outage, so its expiry cannot help.
 func TestWithdrawalOutlivesItsContext(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	for name, take := range map[string]takeFunc{
 		"Group.Leave":    takePartition,
 		"Consumer.Leave": takeStreamKey,

@@ -29,7 +29,7 @@ import (
 // process may run another release, or have a bug. Each row makes b store its records. The test then
 // replaces each field of each record by wrong values, and lets a use the feature. Any error is fine.
 func TestWrongRecordsCauseNoPanic(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	for _, row := range []struct {
 		name     string
 		prefixes string // of the keys

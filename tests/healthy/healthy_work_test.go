@@ -68,7 +68,7 @@ var disturbances = []disturbance{
 // condition. No program may return, and a workMonitor checks that healthy work is neither
 // interrupted nor late. These cells have one server, in fake time.
 func TestHealthyWorkKeepsRunning(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	for _, d := range disturbances {
 		for _, condition := range siteConditions {
 			natstest.RunBubble(t, d.name+"/"+condition.name, func(t *testing.T, s *natstest.Server) {

@@ -21,7 +21,7 @@ import (
 // TestRollback replaces the server's store with an older copy. The members must detect that, give up what
 // they hold, wait until all leases have expired, and continue with higher tokens and incarnations.
 func TestRollback(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		var (
 			wg      sync.WaitGroup

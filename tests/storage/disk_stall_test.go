@@ -49,7 +49,7 @@ var stallWorks = []stallWork{
 
 // Eight leases after a stall of a single server's disk, all leases and all work are back, and stay.
 func TestWorkReturnsAfterADiskStall(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	rows := map[string][]stallWork{"all": stallWorks}
 	for _, work := range stallWorks {
 		rows[work.name] = []stallWork{work}

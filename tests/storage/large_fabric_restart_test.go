@@ -23,7 +23,7 @@ import (
 // of them fetched the whole list, the cost would grow with the square of their number, and in a
 // fabric of thousands the renewals would wait behind those reads until the leases expire.
 func TestRestartCostGrowsLinearly(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	const few, many = 40, 120
 	small, large := measureRestart(t, few), measureRestart(t, many)
 	t.Logf("%d members: %+v; %d members: %+v", few, small, many, large)

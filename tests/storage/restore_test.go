@@ -25,7 +25,7 @@ import (
 // TestRestoreAfterAnEmptyStart restores a backup after the members have created a new bucket. They
 // keep running, and every feature must continue from the backup once the tokens have been raised.
 func TestRestoreAfterAnEmptyStart(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		linked := func(c *fabric.Config) { c.NATS = append(natstest.FastOptions(), nats.InProcessServer(s.Link())) }
 		withMailbox := func(c *fabric.Config) { c.Mailbox.On = true }

@@ -57,7 +57,7 @@ func leasedWorks(grace time.Duration) map[string]leasedWork {
 // between two renewals. Each kind has a node of its own, so that it cannot profit from another's
 // early renewals.
 func TestWorkOutlastsAServerElection(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	graces := map[string]time.Duration{"default": 0, "command": 1100 * time.Millisecond, "long": 3 * time.Second}
 	for name, frozen := range map[string]bool{"crash": false, "freeze": true} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {

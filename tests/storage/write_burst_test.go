@@ -165,7 +165,7 @@ func (f *slowFabric) locks(n int) {
 // Each row starts and then stops more work at once than the disk can store within a lease. An
 // unrelated release does not have to wait for it.
 func TestWriteBurstsCostNoLease(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	for _, row := range []struct {
 		name  string
 		units int
@@ -300,7 +300,7 @@ func TestHandoversDoNotWaitForCheckpoints(t *testing.T) {
 
 // Storing all the interruptions takes longer than the timeout of each.
 func TestManyInterruptedJobsAreNoCrashes(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const jobs = 200
 		f := newSlowFabric(t, s, 1)

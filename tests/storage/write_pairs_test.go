@@ -87,7 +87,7 @@ func (f *slowFabric) strictGroup(name string) *balance.Group {
 
 // Each row has a burst of one kind, beside which the same node makes one write of each other kind.
 func TestNoWriteWaitsForABurstOfAnotherKind(t *testing.T) {
-	natstest.GateInFakeTime(t)
+	natstest.Gate(t)
 	for _, kind := range writeKinds {
 		natstest.RunBubble(t, kind.name, func(t *testing.T, s *natstest.Server) {
 			newSlowFabric(t, s, 2).checkWritesBeside(kind)
