@@ -1,6 +1,7 @@
 // Package tests is what no single package can test: loads, server clusters and real processes.
-// It runs in real time, against real servers, on the loopback interface. docs/internals/testing.md
-// says how to run the tests that take long. Package repo has the checks of the repository itself.
+// Most of it runs in real time, against real servers, on the loopback interface, so the scripts run
+// nothing beside it. README.md lists the suites below it, and docs/internals/testing.md says how to
+// run the tests that take long.
 package tests
 
 import (

@@ -15,6 +15,7 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
+// FirstError reads seq until its first error, and returns that.
 func FirstError[T any](seq iter.Seq2[T, error]) error {
 	for _, err := range seq {
 		if err != nil {
@@ -32,6 +33,7 @@ func Unless(answer, err error) error {
 	return err
 }
 
+// BroadcastDurable sends an empty durable message to everyone, for which n lists the mailboxes.
 func BroadcastDurable(ctx context.Context, n *fabric.Node) error {
 	return n.SendMsg(ctx, &fabric.Message{To: fabric.Everyone, Mode: fabric.Durable})
 }

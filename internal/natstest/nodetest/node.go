@@ -26,6 +26,7 @@ func Config(url string, pid fabric.PID, tune ...func(*fabric.Config)) fabric.Con
 	return cfg
 }
 
+// WithLease sets a node's lease.
 func WithLease(d time.Duration) func(*fabric.Config) { return func(c *fabric.Config) { c.Lease = d } }
 
 // Join joins the fabric "t" at url. The node leaves at the end of the test.
@@ -81,6 +82,7 @@ func AwaitView(t testing.TB, n *fabric.Node, ok func(fabric.View) bool) fabric.V
 	return v
 }
 
+// WaitForView is like [AwaitView], but returns an error instead of failing a test.
 func WaitForView(ctx context.Context, n *fabric.Node, ok func(fabric.View) bool) (fabric.View, error) {
 	for _, err := range n.Changes(ctx) {
 		if v := n.View(); err != nil || ok(v) {
@@ -95,6 +97,7 @@ func HasMembers(count int) func(fabric.View) bool {
 	return func(v fabric.View) bool { return len(v.Members) == count }
 }
 
+// NumberedPID returns the PID that [JoinMany] gives to its node i.
 func NumberedPID(i int) fabric.PID { return fabric.PID(strconv.Itoa(i)) }
 
 // WithLink makes a node connect through link, which is required in fake time.
@@ -122,6 +125,7 @@ func CountExpiredLeases(ctx context.Context, n *fabric.Node, lapses *atomic.Int6
 	}
 }
 
+// TryJoin joins and leaves again, and returns the first error.
 func TryJoin(ctx context.Context, cfg fabric.Config) error {
 	n, err := fabric.Join(ctx, cfg)
 	if err == nil {

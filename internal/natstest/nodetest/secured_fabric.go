@@ -28,6 +28,7 @@ type SecuredFabric struct {
 	Password string // the same for all users
 }
 
+// NewSecuredFabric starts the server, with a user for each process in roles.
 func NewSecuredFabric(t *testing.T, base fabric.Config, roles map[fabric.PID]fabric.Role, layout permission.Layout, tune ...func(*server.Options)) *SecuredFabric {
 	t.Helper()
 	r := &SecuredFabric{T: t, Layout: layout, Base: base, Roles: roles, Password: rand.Text()}

@@ -43,6 +43,7 @@ func WithServerConfig(t testing.TB, conf string) func(*server.Options) {
 	}
 }
 
+// Bucket is the name of the stream behind the bucket of the fabric "t".
 const Bucket = "KV_fab_t_production"
 
 // StartWithoutJetStream starts a server without JetStream.
@@ -57,6 +58,7 @@ func StartWithoutJetStream(t *testing.T) string {
 	return s.ClientURL()
 }
 
+// These describe the superclusters of the tests.
 const (
 	HomeRegion   = 0 // stores the bucket and all streams
 	RemoteRegion = 1
