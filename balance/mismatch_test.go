@@ -16,7 +16,7 @@ func TestMismatchNamesTheSettings(t *testing.T) {
 		"PerZone is true here and false in the group":           {Config{Partitions: 8}, Config{Partitions: 16, PerZone: true, Zone: "z"}},
 		"Partitions is 8 here and 0 in the group":               {Config{}, Config{Partitions: 8}},
 		"Partitions is 16 here and fixed at 8 in the group":     {Config{Partitions: 8, FixedPartitions: true}, Config{Partitions: 16}},
-		"Mode is Default here and StrictIndex in the group, " +
+		"Mode is Overlap here and StrictIndex in the group, " +
 			"Partitions is 0 here and 8 in the group": {Config{Partitions: 8, Mode: StrictIndex}, Config{}},
 	} {
 		natstest.RunBubble(t, want, func(t *testing.T, s *natstest.Server) {

@@ -24,13 +24,10 @@ func TestObserve(t *testing.T) {
 			t.Errorf("before anybody has joined: %v, %v", g.Members(), g.Share())
 		}
 		changes := recordChanges(t, g)
-		reply := func(context.Context, string, *fabric.Message) ([]byte, error) { return nil, nil }
-		a := joinGroup(t, s, "a", Config{Mode: StrictIndex, Partitions: 1})
+		a := joinGroup(t, s, "a", Config{Mode: StrictIndex, Partitions: 1, OnRequest: replyNothing})
 		changes.expectNext("join a")
-		b := joinGroup(t, s, "b", Config{Mode: StrictIndex, Partitions: 1})
+		b := joinGroup(t, s, "b", Config{Mode: StrictIndex, Partitions: 1, OnRequest: replyNothing})
 		changes.expectNext("join b")
-		a.serveRequests(reply)
-		b.serveRequests(reply)
 		for _, owner := range []*testMember{a, b} {
 			if answer, err := g.Request(t.Context(), "k", nil); err != nil || answer.From != owner.node.PID() {
 				t.Errorf("%+v, %v, want a reply from %s", answer, err, owner.node.PID())

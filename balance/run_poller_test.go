@@ -94,7 +94,7 @@ func TestRunPollsNoTenantTwice(t *testing.T) {
 	}{
 		"partitions, StrictIndex": {balance.Config{Partitions: 16, Mode: balance.StrictIndex, MoveBudget: -1}, false},
 		"indices, StrictEpoch":    {balance.Config{Workers: 3, Mode: balance.StrictEpoch}, false},
-		"partitions, Default":     {balance.Config{Partitions: 16}, true},
+		"partitions, Overlap":     {balance.Config{Partitions: 16, Mode: balance.Overlap}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fabrictest.FakeTime(t, func(t *testing.T) {

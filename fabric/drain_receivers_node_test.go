@@ -45,7 +45,6 @@ func waysToReceive() []wayToReceive {
 		{name: "HandleTopic", start: (*receivingNode).startHandleTopic, awaited: toTopic},
 		{name: "Serve", start: (*receivingNode).startServe, awaited: []delivery{asAnycast}},
 		{name: "OnRequest of a group", start: (*receivingNode).startOnRequest, awaited: []delivery{asKeyRequest}},
-		{name: "Handler of a group", start: (*receivingNode).startGroupHandler, awaited: []delivery{asKeyRequest}},
 		{name: "AcceptStream", start: (*receivingNode).startAcceptStream, awaited: []delivery{asStream}},
 
 		// Drain waits for a Durable message until Done, whoever has it.
@@ -265,14 +264,6 @@ func (r *receivingNode) startServe() { go r.Serve(r.ctx, string(r.PID()), 1, r.h
 func (r *receivingNode) startOnRequest() {
 	cfg := balance.Config{Group: string(r.PID()), Partitions: 2, OnRequest: r.handle}
 	natstest.Must(balance.Join(r.ctx, r.Node, cfg))(r.t)
-}
-
-func (r *receivingNode) startGroupHandler() {
-	cfg := balance.Config{Group: string(r.PID()), Partitions: 2}
-	group := natstest.Must(balance.Join(r.ctx, r.Node, cfg))(r.t)
-	go r.Handle(r.ctx, 1, group.Handler(func(ctx context.Context, _ string, m *fabric.Message) ([]byte, error) {
-		return r.handle(ctx, m)
-	}, nil))
 }
 
 func (r *receivingNode) startAcceptStream() {

@@ -59,7 +59,7 @@ func BenchmarkCalls(b *testing.B) {
 			return err
 		})
 	})
-	run("group-request", func(c *callBench) { c.compareGroupRequests(balance.Default) })
+	run("group-request", func(c *callBench) { c.compareGroupRequests(balance.Overlap) })
 	run("group-request-strict", func(c *callBench) { c.compareGroupRequests(balance.StrictIndex) })
 }
 

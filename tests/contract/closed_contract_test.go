@@ -242,10 +242,6 @@ var closedRows = []struct {
 		task.Has("k")
 		return nil
 	}},
-	{"balance.Group.Handler", nil, func(c *outageCell) error {
-		g := c.group(c.a)
-		return errorOf(g.Handler(nil, answerAfter(0))(c.begin(), &fabric.Message{}))
-	}},
 	{"status/prom.Handler", nil, func(c *outageCell) error {
 		c.begin()
 		prom.Handler(c.a, prom.Fabric(c.a)).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", "/", nil))

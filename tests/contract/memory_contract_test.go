@@ -196,7 +196,6 @@ var memoryExemptions = map[string]string{
 	"fabric/fabrictest": "the rule leaves it out: it sets a test up",
 
 	"balance.KeyOf":          "the rule leaves it out: it reads a received message",
-	"balance.RequestKey":     "the rule leaves it out: it reads a received message",
 	"fabric/middleware.ByID": "the rule leaves it out: it reads a received message",
 	"fabric/typed.Decode":    "the rule leaves it out: it reads a received message",
 	"fabric/typed.Mux.Serve": "the rule leaves it out: it reads a received message",

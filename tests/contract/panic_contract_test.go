@@ -279,7 +279,7 @@ var panicRows = []struct {
 	{"lock.Locker.Do", func(p *panicCall) { runDo(p.ctx, p.node, p.work) }},
 
 	{"balance.Config.OnAssign", func(p *panicCall) {
-		cfg := balance.Config{Group: "work", OnAssign: func(context.Context, []int) { p.inCaller() }}
+		cfg := balance.Config{Group: "work", Mode: balance.Overlap, OnAssign: func(context.Context, []int) { p.inCaller() }}
 		must(balance.Join(p.ctx, p.node, cfg)).Leave(p.ctx)
 	}},
 	{"balance.Config.OnChange", func(p *panicCall) { p.join(balance.Config{OnChange: p.firstChange}) }},
@@ -300,11 +300,6 @@ var panicRows = []struct {
 	{"balance.Group.Drain", func(p *panicCall) { p.join(balance.Config{}).Drain(p.ctx, func(int) { p.f() }) }},
 	{"balance.Group.Changes", func(p *panicCall) { rangeOver(p, p.join(balance.Config{}).Changes(p.ctx)) }},
 	{"balance.Group.Shares", func(p *panicCall) { rangeOver(p, p.join(balance.Config{}).Shares(p.ctx)) }},
-	{"balance.Group.Handler", func(p *panicCall) {
-		g, observer := p.join(balance.Config{}), must(balance.Observe(p.ctx, p.peer, balance.Config{Group: "work"}))
-		p.soon(1, func(ctx context.Context) error { return errorOf(observer.Request(ctx, "k", nil)) })
-		p.node.Handle(p.ctx, 1, g.Handler(func(ctx context.Context, _ string, m *fabric.Message) ([]byte, error) { return p.handler(ctx, m) }, nil))
-	}},
 
 	{"status.Watch", func(p *panicCall) { rangeOver(p, status.Watch(p.ctx, status.Config{Node: p.node})) }},
 	{"status.History", func(p *panicCall) {

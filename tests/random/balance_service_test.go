@@ -72,7 +72,7 @@ func serveTasks(a *actor) {
 
 // storeCheckpoint records an effect of an index. Only a strict group can store a value.
 func (a *actor) storeCheckpoint(ctx context.Context, i int, put func(key string) error) error {
-	if a.run.groupMode == balance.Default {
+	if a.run.groupMode == balance.Overlap {
 		return a.recordEffect(indexName(i), ctx.Err())
 	}
 	return a.recordEffect(indexName(i), put(fmt.Sprint("checkpoint", i)))

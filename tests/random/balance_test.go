@@ -52,7 +52,7 @@ type member struct {
 
 // resourceName returns the name under which an index, or its task, has one holder.
 func (m *member) resourceName(kind string, i int) string {
-	if m.run.groupMode == balance.Default {
+	if m.run.groupMode == balance.Overlap {
 		return fmt.Sprint(kind, " ", i, " at ", m.name) // other processes may have it too, for a moment
 	}
 	return fmt.Sprint(kind, " ", i)

@@ -134,7 +134,7 @@ func basicPlan(d *dice) plan {
 		services:            pick(d, 0, 0, 1, 1, 2),
 		names:               pick(d, 1, 2, 3),
 		jobInterval:         500 * time.Millisecond,
-		groupMode:           pick(d, balance.Default, balance.StrictIndex, balance.StrictIndex, balance.StrictEpoch),
+		groupMode:           pick(d, balance.Overlap, balance.StrictIndex, balance.StrictIndex, balance.StrictEpoch),
 		groupMoveBudget:     pick(d, 0, 0, -1),
 		groupRejoin:         pick(d, 0, 0, 500*time.Millisecond),
 		consumerOutput:      d.chance(30),
@@ -200,7 +200,7 @@ func (p *plan) addEpisodes(d *dice, turn int) {
 	p.electionService = d.chance(50)
 
 	p.consumerPartitioned = true
-	p.groupMode = pick(d, balance.Default, balance.StrictIndex, balance.StrictIndex, balance.StrictEpoch, balance.StrictEpoch)
+	p.groupMode = pick(d, balance.Overlap, balance.StrictIndex, balance.StrictIndex, balance.StrictEpoch, balance.StrictEpoch)
 	p.groupRejoin = pick(d, 0, 4*p.lease)
 	if d.chance(30) {
 		p.groupPartitions = 0

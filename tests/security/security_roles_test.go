@@ -35,7 +35,7 @@ func TestPermissionsSuffice(t *testing.T) {
 		}
 		checkTopicsAndStreams(t, m1, c2, o1)
 		checkElection(t, c1, m1, o1)
-		checkGroup(t, balance.Default, c1, m1)
+		checkGroup(t, balance.Overlap, c1, m1)
 		checkGroup(t, balance.StrictIndex, c1, m1)
 		natstest.Check(t, m1.SetMeta(natstest.Within(t, nodetest.WaitTimeout), map[string]string{"zone": "a"}))
 		nodetest.AwaitView(t, o1, func(v fabric.View) bool {
@@ -69,7 +69,7 @@ func TestNamesOfHosts(t *testing.T) {
 			}
 			checkTopicsAndStreams(t, m, c, o)
 			checkElection(t, c, m, o)
-			checkGroup(t, balance.Default, c, m)
+			checkGroup(t, balance.Overlap, c, m)
 			checkGroup(t, balance.StrictIndex, c, m)
 			ctx := natstest.Within(t, nodetest.WaitTimeout)
 			for _, text := range []string{"letter", "poison"} {
@@ -217,7 +217,7 @@ func checkGroup(t *testing.T, mode balance.Mode, nodes ...*fabric.Node) {
 		natstest.Eventually(t, "all to have their shares", func() bool { return g.Share().Total == 2*len(nodes) })
 	}
 	for i, g := range groups {
-		if first := g.Share().First; mode != balance.Default {
+		if first := g.Share().First; mode != balance.Overlap {
 			if err := g.Put(ctx, first, fmt.Sprint("done-", i), []byte("7")); err != nil {
 				t.Errorf("Put under index %d = %v", first, err)
 			}

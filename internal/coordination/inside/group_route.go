@@ -8,17 +8,12 @@ type GroupRoute[M any] interface {
 	// Handle calls f with the requests in the route's own queue, one at a time for each key. It
 	// returns when the route's context has ended and f has returned.
 	Handle(workers int, f func(context.Context, M) ([]byte, error))
-	// ExpectHandler records that the program has a handler for the group's requests in the inbox.
-	ExpectHandler()
-	// MarkHandled records that m has reached that handler.
-	MarkHandled(m M)
 	// Close makes the node refuse the group's requests.
 	Close()
 }
 
-// RouteGroup makes node accept the requests for a group. They go to its inbox or, with ownQueue, to a
-// queue that lasts until ctx ends. In that case the caller must call Handle once. It must close the
-// route before it routes the same group again.
-func RouteGroup[M any](ctx context.Context, node Node, group string, ownQueue bool) GroupRoute[M] {
-	return node.Host().RouteGroup(ctx, group, ownQueue).(GroupRoute[M])
+// RouteGroup makes node accept the requests for a group. They go to a queue that lasts until ctx
+// ends. The caller must call Handle once, and close the route before it routes the same group again.
+func RouteGroup[M any](ctx context.Context, node Node, group string) GroupRoute[M] {
+	return node.Host().RouteGroup(ctx, group).(GroupRoute[M])
 }

@@ -40,7 +40,7 @@ type Host struct {
 	// It sends the logged broadcasts that must precede the message, because they need room too.
 	WouldWaitForAbsent func(ctx context.Context, pid string, size int) bool
 	// RouteGroup implements inside.RouteGroup. Its result has a type that depends on package fabric.
-	RouteGroup func(ctx context.Context, group string, ownQueue bool) any
+	RouteGroup func(ctx context.Context, group string) any
 	// CloseInbox makes the node reject further messages to its PID, because nothing will read them.
 	CloseInbox func()
 	// FinishSends is for a member that no longer reads its inbox, and is about to leave. It waits

@@ -5,7 +5,7 @@ const (
 	// group, a slash, and the URL-escaped key.
 	HeaderGroupKey = "Balance-Key"
 	// HeaderGroupOwner is the PID that such a request was sent to. It tells the request apart from
-	// one in which a handler has merely forwarded the header. Senders below level 6 omit it.
+	// one in which a handler has merely forwarded the header.
 	HeaderGroupOwner = "Balance-Owner"
 	// CodeNotOwner is the error code with which a node refuses such a request without handling it.
 	CodeNotOwner = "BalanceNotOwner"
