@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -133,78 +132,4 @@ func TestLastKeepsItsDeadlineBehindAnotherRead(t *testing.T) {
 			t.Errorf("Last returned after %v, want %v", took, want)
 		}
 	})
-}
-
-// With Begin and End, one term makes several attempts. A step that the first attempt has abandoned
-// succeeds during the second, which finishes another step. The third shows what is stored.
-func TestLateStepOfAnEarlierAttempt(t *testing.T) {
-	natstest.Medium(t)
-	for _, row := range []struct {
-		name        string
-		firstResult error
-		lateIsFirst bool  // it succeeds before the second attempt has read the progress
-		wantErr     error // of the late step
-		wantFetches int32
-	}{
-		{name: "of the same run", firstResult: errAttemptFailed, wantErr: nil, wantFetches: 1},
-		{name: "before the first read", firstResult: errAttemptFailed, lateIsFirst: true, wantErr: nil, wantFetches: 1},
-		{name: "of an earlier run", firstResult: nil, wantErr: election.ErrStep, wantFetches: 2},
-	} {
-		t.Run(row.name, func(t *testing.T) {
-			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-				ctx := t.Context()
-				term := campaign(t, elect(t, join(t, s, "a"), election.Config{Name: "bill", Attempts: 3, Backoff: time.Second}))
-				attempt := func(result error, job func()) {
-					run, due, err := term.Begin(ctx, 2*time.Minute)
-					if err != nil || !due {
-						t.Fatalf("Begin = %t, %v, want a run", due, err)
-					}
-					job()
-					natstest.Must(term.End(ctx, run, result))(t)
-				}
-				var fetches, charges atomic.Int32
-				step := func(name string, calls *atomic.Int32, takes time.Duration) error {
-					_, err := election.Step(ctx, term, name, func(context.Context) (int32, error) {
-						time.Sleep(takes)
-						return calls.Add(1), nil
-					})
-					return err
-				}
-				pause := 10 * time.Second // the backoff
-				if row.firstResult == nil {
-					pause = 2 * time.Minute // past the period
-				}
-
-				var late sync.WaitGroup
-				var lateErr error
-				attempt(row.firstResult, func() {
-					late.Go(func() { lateErr = step("fetch", &fetches, pause+time.Minute) })
-					time.Sleep(time.Second)
-				})
-				time.Sleep(pause)
-				attempt(errAttemptFailed, func() {
-					if row.lateIsFirst {
-						late.Wait()
-					}
-					natstest.Check(t, step("charge", &charges, 0))
-					late.Wait()
-				})
-				time.Sleep(10 * time.Second)
-				attempt(nil, func() {
-					natstest.Check(t, step("fetch", &fetches, 0))
-					natstest.Check(t, step("charge", &charges, 0))
-				})
-
-				if !errors.Is(lateErr, row.wantErr) {
-					t.Errorf("the late step returned %v, want %v", lateErr, row.wantErr)
-				}
-				if got := fetches.Load(); got != row.wantFetches {
-					t.Errorf("the late step ran %d times, want %d", got, row.wantFetches)
-				}
-				if got := charges.Load(); got != 1 {
-					t.Errorf("the second attempt's step ran %d times, want 1", got)
-				}
-			})
-		})
-	}
 }

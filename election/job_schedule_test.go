@@ -225,15 +225,13 @@ func TestEachLogsAnAbandonedRunOnce(t *testing.T) {
 		var log bytes.Buffer
 		e := elect(t, join(t, s, "a"), election.Config{Name: "x", Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		minutely := every(time.Minute)
-		for begun := 0; begun < election.MaxAttempts; {
-			term := campaign(t, e)
-			run, due, err := term.BeginNext(t.Context(), minutely)
-			natstest.Check(t, err)
-			if due {
-				begun++
-			}
-			resign(t, term)
-			time.Sleep(run.Wait())
+		for range election.MaxAttempts {
+			node, link := joinLink(t, s, "crashing")
+			electionWithGrace(t, node, 0).Each(t.Context(), minutely, func(ctx context.Context, _ *election.Term, _ time.Time) error {
+				go crash(node, link)
+				<-ctx.Done()
+				return ctx.Err()
+			})
 		}
 		ctx := within(t, 90*time.Second)
 		done := 0
@@ -241,7 +239,7 @@ func TestEachLogsAnAbandonedRunOnce(t *testing.T) {
 		if !errors.Is(err, context.DeadlineExceeded) || done != 1 {
 			t.Errorf("Each = %v after %d jobs, want 1 job", err, done)
 		}
-		if n := strings.Count(log.String(), "job abandoned after 3 attempts: a on "); n != 1 {
+		if n := strings.Count(log.String(), "job abandoned after 3 attempts: crashing on "); n != 1 {
 			t.Errorf("the log says %d times that the job was given up, want once:\n%s", n, &log)
 		}
 		runs, err := e.Runs(t.Context())
@@ -275,11 +273,9 @@ func (s cancelingSchedule) Next(t time.Time) time.Time {
 func TestEachReturnsWhyItEnds(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		yearly, e := every(365*24*time.Hour), electionWithGrace(t, join(t, s, "a"), 0)
-		term := campaign(t, e)
-		if _, due, err := term.BeginNext(t.Context(), yearly); due || err != nil {
-			t.Fatalf("BeginNext = %t, %v", due, err)
+		if err := e.Each(within(t, time.Minute), cancelingSchedule{yearly, func() {}}, nil); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("Each = %v, want it to store its schedule and wait", err)
 		}
-		resign(t, term)
 		for range 10 {
 			ctx, cancel := context.WithCancel(t.Context())
 			if err := e.Each(foreignContext{ctx}, cancelingSchedule{yearly, cancel}, nil); !errors.Is(err, context.Canceled) {

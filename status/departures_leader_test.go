@@ -1,10 +1,12 @@
 package status_test
 
 import (
+	"context"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
@@ -62,8 +64,14 @@ func TestTermIsJudgedByItsOwnProcess(t *testing.T) {
 func TestRunIsJudgedByItsOwnProcess(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		c := newTestFabric(t, s, "other", "a")
-		_, _, err := lead(t, c.members["a"], "backup").Begin(t.Context(), time.Hour)
-		natstest.Check(t, err)
+		job := natstest.Must(election.New(c.members["a"], election.Config{Name: "backup"}))(t)
+		began := make(chan struct{})
+		go job.Once(t.Context(), time.Hour, func(ctx context.Context, _ *election.Term) error {
+			close(began)
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		<-began
 		if got := c.read(c.connectionOnlyConfig()).Jobs[0].Result; got != status.Running {
 			t.Fatalf("during the run, the result is %q, want %q", got, status.Running)
 		}

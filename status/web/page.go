@@ -91,15 +91,6 @@ func New(ctx context.Context, cfg Config) (*Page, error) {
 // after.
 func (p *Page) Close() { p.watcher.Close() }
 
-// Latest returns the latest snapshot. It returns nil while the fabric is not being read, or NATS is
-// unreachable.
-func (p *Page) Latest() *status.Fabric {
-	if now, _ := p.watcher.Current(); now.Outage == nil {
-		return now.Fabric
-	}
-	return nil
-}
-
 func cspHash(text string) string {
 	sum := sha256.Sum256([]byte(text))
 	return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"

@@ -120,8 +120,7 @@ func (f *memoryFabric) setUpWork() {
 	natstest.CreateStream(t, f.js, jetstream.StreamConfig{Name: "OUT", Subjects: []string{"out.>"}, AllowRollup: true})
 
 	f.leader = natstest.Must(election.New(f.a, election.Config{Name: "leader"}))(t)
-	f.term = natstest.Must(f.leader.Campaign(ctx))(t)
-	natstest.Check(t, errorOfBegin(f.term.Begin(ctx, time.Hour)))
+	f.term = startJob(ctx, t, f.leader)
 	f.publisher = natstest.Must(election.FenceStream(ctx, f.js, f.term, "OUT", "out.fence"))(t)
 	natstest.Check(t, runOnce(ctx, f.b, noWork))
 	f.job = workElection(f.a)

@@ -2,6 +2,7 @@ package contract
 
 import (
 	"context"
+	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -15,8 +16,6 @@ import (
 
 // This file sets up what the calls in outageRows need.
 
-func errorOfBegin(_ election.Run, _ bool, err error) error { return err }
-
 func noWork(context.Context) error { return nil }
 
 func (c *outageCell) election() *election.Election { return workElection(c.a) }
@@ -29,10 +28,27 @@ func (c *outageCell) term() *election.Term {
 }
 
 // job returns a term that has begun a run.
-func (c *outageCell) job() *election.Term {
-	term := c.term()
-	natstest.Check(c.t, errorOfBegin(term.Begin(c.t.Context(), time.Hour)))
-	return term
+func (c *outageCell) job() *election.Term { return startJob(c.t.Context(), c.t, c.election()) }
+
+// startJob begins a run of e's job, and returns its term. The run lasts until ctx is done.
+func startJob(ctx context.Context, t *testing.T, e *election.Election) *election.Term {
+	began := make(chan *election.Term, 1)
+	done := natstest.Go(func() error {
+		return errorOf(e.Once(ctx, time.Hour, func(_ context.Context, term *election.Term) error {
+			began <- term
+			<-ctx.Done()
+			return ctx.Err()
+		}))
+	})
+
+	select {
+	case term := <-began:
+		t.Cleanup(func() { <-done })
+		return term
+	case err := <-done:
+		t.Fatalf("Once = %v, want it to begin a run", err)
+		return nil
+	}
 }
 
 // withJob makes b run a job once.

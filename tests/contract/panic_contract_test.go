@@ -257,12 +257,6 @@ var panicRows = []struct {
 	}},
 	{"election.Election.Each in the schedule of a candidate", eachWithPanickySchedule(election.Candidate)},
 	{"election.Election.Each in the schedule of a leader", eachWithPanickySchedule(election.Leading)},
-	{"election.Term.BeginNext", func(p *panicCall) {
-		e := workElection(p.node)
-		e.Lead(p.ctx, func(ctx context.Context, term *election.Term) error {
-			return errorOfBegin(term.BeginNext(ctx, panickySchedule{p, e, election.Leading}))
-		})
-	}},
 	{"election.Step", func(p *panicCall) {
 		workElection(p.node).RunNow(p.ctx, func(ctx context.Context, term *election.Term) error {
 			return errorOf(election.Step(ctx, term, "one", func(context.Context) (int, error) { p.f(); return 1, nil }))
