@@ -59,6 +59,7 @@ func TestStartIsRefusedOrKeepsItsStreams(t *testing.T) {
 	const (
 		sys      = "accounts { SYS { users: [{user: admin, password: p}] } }, system_account: SYS\n"
 		shop     = "accounts { SYS {}, SHOP { jetstream: enabled, users: [{user: u, password: p}] } }\n"
+		bank     = "accounts { SYS {}, BANK { jetstream: enabled, users: [{user: b, password: p}] } }\n"
 		key      = "jetstream { key: example }\n"
 		mappings = "mappings { old: new }\n"
 		useSYS   = `has the system account "SYS"`
@@ -72,6 +73,9 @@ func TestStartIsRefusedOrKeepsItsStreams(t *testing.T) {
 	and := func(more ...startCase) []startCase { return append(more, unchanged...) }
 	operator, operatorInGo, userJWT := newOperator(t)
 	oldOperator, _, oldUserJWT := newOperator(t)
+	besideBank := func(shopSettings string) func(*server.Options) {
+		return fromConfig(t, strings.Replace(bank, "SYS {}", "SYS {}, SHOP { "+shopSettings+" }", 1)+"system_account: SYS")
+	}
 	leaf := fmt.Sprintf("leafnodes { remotes: [{url: %q}] }\n", "nats://"+freeAddrs(t, 1)[0])
 
 	stores := []storeCase{
@@ -116,6 +120,13 @@ func TestStartIsRefusedOrKeepsItsStreams(t *testing.T) {
 			startCase{name: "no options", options: defaults, unserved: true, warning: "[SHOP]"},
 			startCase{name: "default system account", options: fromConfig(t, shop), want: embedded.ErrStoreName, advice: useSYS},
 		)},
+		{name: "accounts that have replaced others", servers: 3, options: fromConfig(t, bank+"system_account: SYS"), login: nats.UserInfo("b", "p"), starts: []startCase{
+			{
+				name: "one returns", options: besideBank("jetstream: enabled"), editOne: addingStoreOf(fromConfig(t, shop), password),
+				want: embedded.ErrStoreName, advice: `turn JetStream off for "SHOP"`,
+			},
+			{name: "one returns without JetStream", options: besideBank(""), editOne: addingStoreOf(fromConfig(t, shop), password), slow: true},
+		}},
 		{name: "operator", slow: true, servers: 3, options: operator, login: userJWT, starts: and(
 			startCase{name: "after another operator", editOne: addingStoreOf(oldOperator, oldUserJWT)},
 			startCase{name: "in Go, inner", options: operatorInGo, inner: true, edit: ofNATSServer},

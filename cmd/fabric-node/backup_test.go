@@ -101,9 +101,14 @@ func TestMigrateWarnsOfSources(t *testing.T) {
 	js := natstest.JetStream(t, old.Connect())
 	natstest.Check(t, joinShop(t, old.URL(), "web").Leave(t.Context()))
 	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "ORDERS"})
-	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "ALL", Sources: []*jetstream.StreamSource{{Name: "ORDERS"}}})
+	natstest.Must(js.Publish(t.Context(), "ORDERS", nil))(t)
+	for _, name := range []string{"WHOLE", "PURGED"} {
+		stream := natstest.CreateStream(t, js, jetstream.StreamConfig{Name: name, Sources: []*jetstream.StreamSource{{Name: "ORDERS"}}})
+		natstest.Eventually(t, "the source's message", func() bool { return natstest.Must(stream.Info(t.Context()))(t).State.Msgs == 1 })
+	}
+	natstest.Check(t, natstest.Stream(t, js, "PURGED").Purge(t.Context()))
 	old.Stop()
 
 	expect(t, exit.OK, "server", "migrate", "--from", old.StoreDir(), "--replicas", "1", "-s", natstest.Start(t).URL()).
-		stderr("stream ALL has sources").nowhere("history has sources")
+		stderr("stream PURGED has sources").nowhere("WHOLE has sources").nowhere("history has sources")
 }

@@ -72,11 +72,3 @@ func AwaitUnlisted(ctx context.Context, attempt int, err error) bool {
 	}
 	return pause.For(ctx, firstReplyTimeout) == nil
 }
-
-// SourcesWarning returns the warning about a stream that has sources, if it or one of them was
-// copied. The server takes its position in a source from the stream's own messages, and starts
-// again if the source has another creation time.
-func SourcesWarning(name string) string {
-	return "stream " + name + " has sources, and may copy their messages a second time; " +
-		"check its messages before you start its consumers"
-}

@@ -61,7 +61,7 @@ func (r *restore) prepareContents(s *Stream) snapshot {
 			}
 			m.Header = withoutIgnoredTTL(s.Config, m)
 			if hasSources {
-				m.Header = withoutSourceIdentity(m.Header, r.isRestored)
+				m.Header = streamcopy.WithoutSourceIdentity(m.Header, r.isRestored)
 			}
 			return visit(m)
 		})

@@ -10,7 +10,6 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"strings"
 	"sync"
 	"time"
 
@@ -119,17 +118,4 @@ func withoutIgnoredTTL(config streamcopy.Config, m streamcopy.Message) []byte {
 		return m.Header
 	}
 	return bytes.ReplaceAll(m.Header, []byte("\r\nNats-TTL:"), []byte("\r\nOrig-TTL:"))
-}
-
-// withoutSourceIdentity edits the header of a message that the server has copied from a source. A
-// restored source has another identity, so the server would copy all its messages again. Any other
-// source keeps its identity, because it may have been recreated, with new messages from sequence 1.
-func withoutSourceIdentity(header []byte, isRestored func(stream string) bool) []byte {
-	const identityField = 5 // after the stream, the sequence, the filter, the transform and the subject
-	value := headerValue(header, "Nats-Stream-Source")
-	fields := strings.Split(value, " ")
-	if len(fields) <= identityField || !isRestored(fields[0]) {
-		return header
-	}
-	return bytes.Replace(header, []byte(value), []byte(strings.Join(fields[:identityField], " ")), 1)
 }
