@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -15,24 +14,48 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// A cluster that is still adding its voters refuses three replicas in the same words as one that
-// has only two servers. The bucket may fall back to one replica only if the refusal lasts.
-func TestCreateWhileTheClusterForms(t *testing.T) {
+// A cluster refuses three replicas while it forms, and also when it has restarted without one of its
+// servers. A bucket with one replica would keep that number for good.
+func TestCreateNeverFallsBackOnACluster(t *testing.T) {
+	for _, refusal := range []string{"no suitable peers for placement", "no suitable peers for placement, miscellaneous issue"} {
+		natstest.RunBubble(t, refusal, func(t *testing.T, s *natstest.Server) {
+			s.Intercept("$JS.API.STREAM.CREATE.>", func(request []byte) []byte {
+				var cfg jetstream.StreamConfig
+				if json.Unmarshal(request, &cfg) != nil || cfg.Replicas != 3 {
+					t.Errorf("got the request %s, want three replicas", request)
+				}
+				return []byte(`{"error":{"code":400,"err_code":10005,"description":"` + refusal + `"}}`)
+			})
+
+			began := time.Now()
+			err := newHandle(t, s.Connect(), autoReplicas).Open(natstest.Within(t, time.Minute))
+			if want := "--replicas 1"; err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("Open = %v, want an error that names %s", err, want)
+			}
+			if got := time.Since(began); got < 2*time.Second || got > 4*time.Second {
+				t.Errorf("Open fails after %v, want about 3s, in which a new cluster has formed", got)
+			}
+		})
+	}
+}
+
+// A cluster of two servers has no room for the default number of replicas.
+func TestLostBucketKeepsItsSingleReplica(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		began := time.Now()
-		fellBack := make(chan time.Duration, 1)
-		report := sync.OnceFunc(func() { fellBack <- time.Since(began) })
+		opened(t, s)
+		b, nc, _ := opened(t, s, autoReplicas)
+		deleteBucket(t, nc)
+
+		asked := make(chan int, 1)
 		s.Intercept("$JS.API.STREAM.CREATE.>", func(request []byte) []byte {
 			var cfg jetstream.StreamConfig
-			if json.Unmarshal(request, &cfg) == nil && cfg.Replicas == 1 {
-				report()
-			}
-			return []byte(`{"error":{"code":400,"err_code":10005,"description":"no suitable peers for placement"}}`)
+			natstest.Check(t, json.Unmarshal(request, &cfg))
+			asked <- cfg.Replicas
+			return []byte(`{"error":{"code":400,"err_code":10027,"description":"maximum number of streams reached"}}`)
 		})
-
-		newHandle(t, s.Connect(), autoReplicas).Open(natstest.Within(t, time.Minute))
-		if got := natstest.Await(t, "a request for one replica", fellBack); got < 2*time.Second || got > 4*time.Second {
-			t.Errorf("the bucket falls back to one replica after %v, want about 3s", got)
+		b.Open(natstest.Within(t, time.Minute))
+		if got := natstest.Await(t, "a request to create the bucket", asked); got != 1 {
+			t.Errorf("the request has %d replicas, want 1", got)
 		}
 	})
 }

@@ -61,7 +61,7 @@ func TestGoldenBucketSettings(t *testing.T) {
 		t.Errorf("the record of level 1 is read as %+v, %v", r, ok)
 	}
 	record, err := b.encodeOpenRecord(created)
-	if want := `{"key":"b","created":"2026-12-21T10:30:00.123456789Z","lease_ms":0,"level":2,"lease":5000}`; err != nil || string(record) != want {
-		t.Errorf("the record is %s, %v; release 0.2.0 writes %s", record, err, want)
+	if want := `{"key":"b","created":"2026-12-21T10:30:00.123456789Z","lease_ms":0,"level":6,"lease":5000}`; err != nil || string(record) != want {
+		t.Errorf("the record is %s, %v; want %s", record, err, want)
 	}
 }

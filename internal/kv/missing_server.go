@@ -8,7 +8,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/nats/jsapi"
 )
 
-// missingServerAdvice begins the advice for a stream of a move that JetStream cannot place.
+// missingServerAdvice begins the advice for a stream that JetStream cannot place.
 const missingServerAdvice = "if a server is down, start or replace it"
 
 // mayLackServer reports whether err refuses a stream for a reason that a missing server causes.
@@ -26,7 +26,7 @@ func mayLackServer(err error) bool {
 	return unknownServer || noReason || e.saysOffline()
 }
 
-// A missingServerError is a [RefusedError] of a move that has its own advice. It does not wrap
+// A missingServerError is a [RefusedError] that has its own advice. It does not wrap
 // that type, for which the command would advise raising a limit.
 type missingServerError struct {
 	refusal *RefusedError

@@ -145,58 +145,6 @@ func TestGoldenPages(t *testing.T) {
 	}
 }
 
-// TestPagesDenied: permissions of release 0.1.0 allow no pages. Then records are stored whole, at once.
-func TestPagesDenied(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		var denied error
-		b := openWithPages(t, s, "a", func(c *Config) {
-			c.Denied = func(subject string) error {
-				if strings.Contains(subject, ".p.a.") {
-					return denied
-				}
-				return nil
-			}
-		})
-		denied = &PermissionError{Op: "publish", Subject: "x"} // the server takes the trial, but this is what the client is told
-		began := time.Now()
-		first := mustPut(t, b, Write{Key: "v.x", Value: longValue("x", 10_000)})
-		denied = nil
-		mustPut(t, b, Write{Key: "v.x", Value: longValue("y", 10_000), GuardRev: first})
-		if left := pages(t, b); len(left) > 0 || sizes(t, b)["v.x"] < 10_000 || time.Since(began) > 100*time.Millisecond {
-			t.Errorf("after a denial, two writes take %v, and there are pages: %v", time.Since(began), left)
-		}
-	})
-}
-
-// TestPagesDeniedBefore: the client has a new connection when it learns that the server did not take pages on the
-// old one.
-func TestPagesDeniedBefore(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		var b *Bucket
-		first := true
-		b = openWithPages(t, s, "a", func(c *Config) {
-			c.Denied = func(subject string) error {
-				if !first || !strings.Contains(subject, ".p.a.") {
-					return nil
-				}
-				first = false
-				if err := b.nc.ForceReconnect(); err != nil {
-					t.Error(err)
-				}
-				for b.reconnects() == 0 {
-					time.Sleep(time.Millisecond)
-				}
-				return &PermissionError{Op: "publish", Subject: "x"}
-			}
-		})
-		rev := mustPut(t, b, Write{Key: "v.x", Value: longValue("x", 10_000)})
-		mustPut(t, b, Write{Key: "v.x", Value: longValue("y", 10_000), GuardRev: rev})
-		if len(pages(t, b)) == 0 {
-			t.Error("long records are stored whole on a connection that allows pages")
-		}
-	})
-}
-
 // writePagesOnly writes the pages of w, and returns the head, as a process does that is suspended before it sends that.
 func writePagesOnly(t *testing.T, b *Bucket, w Write) (*pageSet, *nats.Msg) {
 	t.Helper()

@@ -38,17 +38,15 @@ func TestClosedWhileDisconnected(t *testing.T) {
 func TestManyRevisionsAreSkipped(t *testing.T) {
 	natstest.Long(t)
 	for name, c := range map[string]struct {
-		denied  error
+		pid     string
 		missing uint64
 		most    int64
 	}{
-		"pages":                        {nil, 5000, 2},                   // one closes the bucket, and one opens it
-		"permissions of release 0.1.0": {&kv.PermissionError{}, 50, 160}, // one for each missing revision, and twice as many for headroom
+		"pages":       {"a", 5000, 2}, // one closes the bucket, and one opens it
+		"without PID": {"", 50, 160},  // one for each missing revision, and twice as many for headroom
 	} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
-			b, nc, _ := opened(t, s, func(cfg *kv.Config) {
-				cfg.PID, cfg.Denied = "a", func(string) error { return c.denied }
-			})
+			b, nc, _ := opened(t, s, func(cfg *kv.Config) { cfg.PID = c.pid })
 			rev := put(t, b, "k", "x", 0)
 			var records atomic.Int64
 			natstest.Subscribe(t, nc, feed+".b", func(*nats.Msg) { records.Add(1) })

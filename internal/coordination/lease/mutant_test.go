@@ -107,7 +107,7 @@ var mutants = []natstest.Mutant{
 		"if !c.newcomer && c.wait > 0 &&", "if false &&", buckets),
 	mutant("the level falls with the bucket", "internal/kv/open.go",
 		"(r.lease() < c.wait || r.level() < b.Level())", "r.lease() < c.wait", buckets),
-	mutant("a raised level closes the bucket", "internal/kv/open_record.go",
+	mutant("a raised limit closes the bucket", "internal/kv/open_record.go",
 		"		return cmp.Or(r.Opened, e.Rev)\n", "		return e.Rev\n", buckets),
 	mutant("what a later release said is lost", "internal/kv/protocol_level.go",
 		"	value = UnknownFieldsOf(e.Value, r).Add(value)\n", "", buckets),
