@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,6 +62,7 @@ func TestStartHints(t *testing.T) {
 		if tt.cfg.Listen == taken && !natstest.CanCluster {
 			continue
 		}
+		tt.cfg.StoreDir = cmp.Or(tt.cfg.StoreDir, embedded.Temporary)
 		set := &serverSet{app: &cli.App{}}
 		err := set.start(t.Context(), []embedded.Config{tt.cfg})
 		if got := set.app.Hint(err); !strings.Contains(got, tt.want) {
