@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 
 	"github.com/natsfabric/natsfabric/internal/base/smallfile"
+	"github.com/natsfabric/natsfabric/internal/base/textfile"
 )
 
 // A certificateReloader serves the certificate in a pair of files, and reads them again for every TLS
@@ -57,7 +58,7 @@ func (r *certificateReloader) reloadLocked() error {
 	if r.current != nil && smallfile.ReadsOnce(r.certFile, r.keyFile) {
 		return nil
 	}
-	pair, err := smallfile.KeyPair(r.certFile, r.keyFile)
+	pair, err := textfile.KeyPair(r.certFile, r.keyFile)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
 	}

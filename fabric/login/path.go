@@ -2,11 +2,8 @@ package login
 
 import (
 	"os"
-	"os/user"
 	"path/filepath"
 	"strings"
-
-	"github.com/natsfabric/natsfabric/internal/base/smallfile"
 )
 
 // initAuthorityFile is the name by which every context of embedded.Init refers to its authority.
@@ -49,42 +46,21 @@ func findIn(dirs []string, path string) (found string, ok bool) {
 			found = filepath.Join(dir, path)
 		}
 		if exists(found) {
-			return smallfile.Absolute(found), true
+			absolute, err := filepath.Abs(found)
+			return absolute, err == nil
 		}
 	}
 	return "", false
 }
 
-// expandHome replaces a leading ~ by the home directory that has the file, or by the first one.
+// expandHome replaces a first element ~ by the home directory, if there is one.
 func expandHome(path string) string {
-	rest, ok := strings.CutPrefix(path, "~")
-	isNameWithTilde := ok && rest != "" && !os.IsPathSeparator(rest[0]) && exists(path)
-	if !ok || isNameWithTilde {
+	rest, ok := strings.CutPrefix(filepath.ToSlash(path), "~/")
+	home, err := os.UserHomeDir()
+	if !ok || err != nil {
 		return path
 	}
-
-	homes := homeDirs()
-	for _, home := range homes {
-		if p := filepath.Join(home, rest); exists(p) {
-			return p
-		}
-	}
-	if len(homes) == 0 {
-		return path
-	}
-	return filepath.Join(homes[0], rest)
-}
-
-// homeDirs returns this user's home directories: that of the environment, and that of the system, which the
-// nats command uses. The two differ under sudo and in some services.
-func homeDirs() (all []string) {
-	if home, err := os.UserHomeDir(); err == nil {
-		all = append(all, home)
-	}
-	if u, err := user.Current(); err == nil && u.HomeDir != "" && (len(all) == 0 || all[0] != u.HomeDir) {
-		all = append(all, u.HomeDir)
-	}
-	return all
+	return filepath.Join(home, rest)
 }
 
 func exists(path string) bool {

@@ -36,7 +36,7 @@ func loginDirs() (dirs []string) {
 	} else { // HOME is not set, as in some containers
 		dirs = append(dirs, filepath.Join(os.TempDir(), "cache-"+strconv.Itoa(os.Getuid())))
 	}
-	for _, home := range homeDirs() {
+	if home, err := os.UserHomeDir(); err == nil {
 		dirs = append(dirs, filepath.Join(home, ".cache"))
 	}
 	return dirs

@@ -17,6 +17,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/base/atomicfile"
 	"github.com/natsfabric/natsfabric/internal/base/smallfile"
+	"github.com/natsfabric/natsfabric/internal/base/textfile"
 )
 
 const (
@@ -110,7 +111,7 @@ func Read(path string) (*File, error) {
 	case st.Mode().Perm()&0o007 != 0 && runtime.GOOS != "windows":
 		return nil, fmt.Errorf("%s has mode %04o: others may read it; set 0600, or 0440 for a group", path, st.Mode().Perm())
 	}
-	text, err := smallfile.ReadText(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return nil, err
 	}

@@ -29,8 +29,7 @@ func unsetUserVariables() {
 // On Unix and macOS, the cache and a shell's history follow HOME.
 func homeVariables(home string) map[string]string {
 	return map[string]string{
-		"HOME": home,
-		// Without this, package login would also find the contexts in the account's real home.
+		"HOME":            home,
 		"XDG_CONFIG_HOME": filepath.Join(home, ".config"),
 
 		// Windows has other names.

@@ -8,7 +8,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/base/smallfile"
+	"github.com/natsfabric/natsfabric/internal/base/textfile"
 )
 
 // signingFlags say which key signs a user.
@@ -29,7 +29,7 @@ func credentialsFor(cfg fabric.Config, s fabric.Scope, by signingFlags) (string,
 	if err != nil {
 		return "", err
 	}
-	text, err := smallfile.ReadText(by.seedFile)
+	text, err := textfile.Read(by.seedFile)
 	if err != nil {
 		return "", fmt.Errorf("signing key: %w", err)
 	}

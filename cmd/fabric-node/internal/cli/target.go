@@ -3,13 +3,13 @@ package cli
 import (
 	"cmp"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/fabric/login"
 	"github.com/natsfabric/natsfabric/internal/base/advice"
-	"github.com/natsfabric/natsfabric/internal/base/smallfile"
 	"github.com/natsfabric/natsfabric/internal/nats/address"
 )
 
@@ -29,8 +29,11 @@ func (a *App) Target() advice.Target {
 func (a *App) advisedContext() string {
 	name := a.Opts.Context
 	isPath := strings.ContainsAny(name, `/\`) || strings.HasSuffix(name, ".json") && !slices.Contains(login.Contexts(), name)
-	if isPath {
-		return smallfile.Absolute(name)
+	if _, err := os.Stat(name); !isPath || err != nil { // a path with ~ or a variable stays as it is
+		return name
+	}
+	if absolute, err := filepath.Abs(name); err == nil {
+		return absolute
 	}
 	return name
 }

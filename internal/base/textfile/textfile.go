@@ -1,4 +1,6 @@
-package smallfile
+// Package textfile reads small files that a person may have saved, in the encodings that editors
+// use. It needs golang.org/x/text, so the core packages must not import it.
+package textfile
 
 import (
 	"crypto/tls"
@@ -7,25 +9,28 @@ import (
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+
+	"github.com/natsfabric/natsfabric/internal/base/smallfile"
 )
 
-// ReadText is [Read] for a file that a person may have saved. It returns UTF-8 without a byte-order mark. Editors of
-// Windows put such a mark before UTF-8, and PowerShell redirects output as UTF-16.
-func ReadText(path string) ([]byte, error) {
-	text, err := Read(path)
-	if err == nil {
-		text, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), text)
+// Read is [smallfile.Read], but returns UTF-8 without a byte-order mark. Editors of Windows put
+// such a mark before UTF-8, and PowerShell redirects output as UTF-16.
+func Read(path string) ([]byte, error) {
+	saved, err := smallfile.Read(path)
+	if err != nil {
+		return nil, err
 	}
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), saved)
 	return text, err
 }
 
 // KeyPair reads a certificate and its key.
 func KeyPair(certPath, keyPath string) (tls.Certificate, error) {
-	cert, err := ReadText(certPath)
+	cert, err := Read(certPath)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	key, err := ReadText(keyPath)
+	key, err := Read(keyPath)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
@@ -38,7 +43,7 @@ func KeyPair(certPath, keyPath string) (tls.Certificate, error) {
 
 // Authorities reads the certificates of the authorities that a connection trusts.
 func Authorities(path string) (*x509.CertPool, error) {
-	text, err := ReadText(path)
+	text, err := Read(path)
 	if err != nil {
 		return nil, err
 	}
