@@ -2,7 +2,6 @@ package embedded_test
 
 import (
 	"context"
-	"log/slog"
 	"path/filepath"
 	"testing"
 
@@ -23,7 +22,7 @@ func runWithServer(ctx context.Context, secrets, store string, work func(context
 	}
 	defer srv.Shutdown(ctx)
 
-	node, err := fabric.Join(ctx, fabric.Config{Cluster: "shop", NATS: []nats.Option{nats.InProcessServer(srv)}, Logger: slog.Default()})
+	node, err := fabric.Join(ctx, fabric.Config{Cluster: "shop", NATS: []nats.Option{nats.InProcessServer(srv)}})
 	if err != nil {
 		return err
 	}
@@ -32,7 +31,7 @@ func runWithServer(ctx context.Context, secrets, store string, work func(context
 }
 
 func runWithoutServer(ctx context.Context, secrets string, work func(context.Context, *fabric.Node) error) error {
-	node, err := fabric.Join(ctx, fabric.Config{Cluster: "shop", Login: login.Context(filepath.Join(secrets, "client.json")), Logger: slog.Default()})
+	node, err := fabric.Join(ctx, fabric.Config{Cluster: "shop", Login: login.Context(filepath.Join(secrets, "client.json"))})
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package fabric_test
 
 import (
+	"log/slog"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -25,6 +26,28 @@ func TestCleanLeaveLogsNoError(t *testing.T) {
 		const want = "msg=left pid=a\n"
 		if got, _ := left.Load().(string); !strings.HasSuffix(got, want) {
 			t.Errorf("logged %q, want a line that ends with %q", got, want)
+		}
+	})
+}
+
+func TestNodeWithoutLoggerLogsOnlyFaults(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		var lines atomic.Int64
+		defer slog.SetDefault(slog.Default())
+		slog.SetDefault(logHook(func(string) { lines.Add(1) }).logger())
+		noLogger := func(c *fabric.Config) { c.Logger = nil }
+
+		a, b := join(t, s, "a", noLogger), join(t, s, "b", noLogger)
+		await(t, a, "a", "b")
+		leave(t, b)
+		if got := lines.Load(); got != 0 {
+			t.Errorf("healthy nodes logged %d lines, want none", got)
+		}
+
+		mustSend(t, t.Context(), a, "nobody", nil)
+		time.Sleep(time.Minute)
+		if lines.Load() == 0 {
+			t.Error("a message without a receiver was not logged")
 		}
 	})
 }

@@ -26,7 +26,6 @@ import (
 	"errors"
 	"flag"
 	"log"
-	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -119,7 +118,6 @@ func run(ctx context.Context, cfg embedded.Config, httpAddr string) error {
 		Cluster: "shop",
 		Env:     os.Getenv("FABRIC_ENV"),
 		NATS:    []nats.Option{nats.InProcessServer(srv)},
-		Logger:  slog.Default(),
 		Inbox:   fabric.Inbox{Off: true}, // this program receives no messages
 	})
 	if err != nil {

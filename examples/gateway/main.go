@@ -20,7 +20,6 @@ import (
 	"context"
 	"errors"
 	"log"
-	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -46,7 +45,7 @@ func main() {
 	defer stop()
 	cfg := fabric.Config{
 		Cluster: "chat", Env: os.Getenv("FABRIC_ENV"), PID: fabric.PID(os.Args[1]),
-		Login: login.Find, Logger: slog.Default(),
+		Login: login.Find,
 	}
 	if err := run(ctx, cfg, listener); err != nil && !errors.Is(err, context.Cause(ctx)) {
 		log.Fatal(err)

@@ -2,7 +2,6 @@ package main
 
 import (
 	"flag"
-	"log/slog"
 	"os"
 	"time"
 
@@ -32,7 +31,7 @@ func parseFlags() config {
 
 	cfg.fabric = fabric.Config{
 		Cluster: "orders", Env: os.Getenv("FABRIC_ENV"), PID: fabric.PID(*pid),
-		Login: login.Find, Lease: *lease, Logger: slog.Default(), Inbox: fabric.Inbox{Off: true},
+		Login: login.Find, Lease: *lease, Inbox: fabric.Inbox{Off: true},
 	}
 	return cfg
 }

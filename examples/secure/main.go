@@ -13,7 +13,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
@@ -42,7 +41,6 @@ func run(ctx context.Context, url, ca, name, password string) error {
 		PID:     fabric.PID(name),  // the server knows the permissions of this name
 		Role:    fabric.RoleMember, // request only what the permissions allow
 		URL:     url,
-		Logger:  slog.Default(),
 		NATS: []nats.Option{
 			nats.RootCAs(ca),              // the authority that has signed the server's certificate
 			nats.UserInfo(name, password), // or nats.UserCredentials("web-1.creds")

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
@@ -36,7 +35,6 @@ func watch(ctx context.Context, nats, cluster string, w io.Writer) error {
 		Cluster: cluster,
 		Env:     os.Getenv("FABRIC_ENV"),
 		Login:   login.Context(nats),
-		Logger:  slog.Default(),
 		Role:    fabric.RoleObserver, // an observer is no member; it learns of the last member's exit up to 15 s late
 	})
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/natsfabric/natsfabric/internal/base/defaultlog"
 	"github.com/natsfabric/natsfabric/internal/ops/statuswatch"
 	"github.com/natsfabric/natsfabric/status"
 )
@@ -48,7 +49,8 @@ type Config struct {
 	// viewer leaves, or an hour later if the fabric has no recorder, so that a returning viewer sees the
 	// last hour.
 	Always bool
-	// Logger gets state changes and swallowed errors. Default: discard.
+	// Logger gets state changes and swallowed errors. By default, only warnings and errors are
+	// logged, to [slog.Default].
 	Logger *slog.Logger
 }
 
@@ -73,7 +75,7 @@ func New(ctx context.Context, cfg Config) (*Page, error) {
 		return nil, errors.Join(status.ErrConfig, errors.New("set Fabric.Node or Fabric.Conn"))
 	}
 	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
+		cfg.Logger = defaultlog.Warnings()
 	}
 	p := &Page{cfg: cfg, hosts: map[string]bool{}}
 	for _, h := range cfg.Hosts {

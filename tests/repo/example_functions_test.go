@@ -39,9 +39,6 @@ func TestMainExamplesHaveTheAdvisedSettings(t *testing.T) {
 			continue
 		}
 
-		if !strings.Contains(code, "Logger: ") {
-			t.Errorf("%s sets no Logger, so a copy logs nothing", name)
-		}
 		if strings.Contains(code, "Conn: ") {
 			t.Errorf("%s sets Conn, want a connection that the node opens itself", name)
 		}
