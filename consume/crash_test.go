@@ -154,3 +154,52 @@ func TestSlowSuspectPausesOtherKeysOnlyOnce(t *testing.T) {
 		}
 	})
 }
+
+// All members lose their leases during each of the first attempts at a slow message. No process
+// crashes, so whichever member gets the message afterwards must not skip it.
+func TestOutagesSkipNoMessage(t *testing.T) {
+	natstest.Medium(t)
+	for _, members := range []int{1, 2} {
+		t.Run(fmt.Sprint(members, " members"), func(t *testing.T) {
+			onOneAndThreeServers(t, func(t *testing.T, d *deployment) {
+				cfg := Config{Attempts: 1, OnSkip: func(m *Message, err error) { t.Errorf("message %d is skipped: %v", m.Sequence, err) }}
+				var stable atomic.Bool
+				began := make(chan int, 100) // the member that runs the attempt; it never fills
+				var processes []*process
+				for i := range members {
+					processes = append(processes, d.start(fmt.Sprint("m", i), cfg, func(ctx context.Context, m *Message) error {
+						if stable.Load() {
+							return d.record(ctx, m)
+						}
+						began <- i
+						<-ctx.Done()
+						return ctx.Err()
+					}))
+				}
+				time.Sleep(2 * time.Second)
+				d.send("ada")
+
+				const outages = 3
+				for i := range outages {
+					owner := natstest.AwaitWithin(t, time.Minute, "the next attempt", began)
+					time.Sleep(soloPause / 2)
+					for _, p := range processes {
+						p.link.Cut()
+					}
+					time.Sleep(2 * deploymentLease)
+					stable.Store(i == outages-1)
+
+					// The other member returns first, and gets the message.
+					processes[(owner+1)%members].link.Heal()
+					if members > 1 {
+						next := func() bool { return len(began) > 0 || d.count() > 0 }
+						natstest.Eventually(t, "the other member's attempt", next)
+						processes[owner].link.Heal()
+					}
+				}
+
+				d.await(1)
+			})
+		})
+	}
+}

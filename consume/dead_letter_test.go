@@ -12,6 +12,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -75,6 +76,20 @@ func TestDeadLetterNotPermitted(t *testing.T) {
 		c.Handle(natstest.Within(t, 8*time.Second), func(context.Context, *Message) error { return errors.New(strings.Repeat("no", 1<<20)) })
 		if !named.Load() {
 			t.Error("the log does not name the refused subject")
+		}
+	})
+}
+
+func TestDeadLetterStreamMustKeepItsMessages(t *testing.T) {
+	onOneAndThreeServers(t, func(t *testing.T, d *deployment) {
+		a := d.process("a")
+		for policy, want := range map[jetstream.RetentionPolicy]error{jetstream.InterestPolicy: ErrConfig, jetstream.WorkQueuePolicy: nil} {
+			name := policy.String()
+			natstest.CreateStream(t, d.js, jetstream.StreamConfig{Name: name, Subjects: []string{name + ".>"}, Retention: policy, Replicas: d.replicas})
+
+			if _, err := a.joinGroup(t, Config{DeadLetter: name}); !errors.Is(err, want) {
+				t.Errorf("Join with dead letters under the policy %v = %v, want %v", policy, err, want)
+			}
 		}
 	})
 }

@@ -83,13 +83,15 @@ func TestLagOfAStoppedGroupHasATime(t *testing.T) {
 		time.Sleep(time.Second)
 		want := time.Now()
 		b.send(keys...)
-		a := b.join("a", Config{}, func(ctx context.Context, m *Message) error {
+		stopping := make(chan struct{})
+		a := b.join("a", Config{}, func(_ context.Context, m *Message) error {
 			if m.Sequence == 1 {
-				<-ctx.Done()
+				<-stopping
 			}
 			return nil
 		})
 		time.Sleep(2 * time.Second)
+		time.AfterFunc(time.Second, func() { close(stopping) })
 		a.stop()
 
 		lag := natstest.Must(ReadLag(t.Context(), b.node("b"), Config{Group: "g"}))(t)

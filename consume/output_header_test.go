@@ -40,13 +40,12 @@ func TestOutputsKeepTheirHeaders(t *testing.T) {
 			b := newFixture(t, s)
 			cfg, _ := b.billing(tt.form)
 			want := []string{"00-trace-01", strings.Repeat("x", maxOutputHeaderBytes-100)}
-			a := b.join("a", cfg, func(ctx context.Context, m *Message) error {
+			a := b.join("a", cfg, func(_ context.Context, m *Message) error {
 				out := &nats.Msg{Subject: "bills.of.ada", Data: m.Data, Header: nats.Header{"traceparent": slices.Clone(want), "Tenant": nil}}
 				if m.Attempt == 1 {
 					out.Header.Set("Nats-Rollup", "all")
 				} else if tt.straggler {
-					<-ctx.Done()
-					time.Sleep(3 * time.Second)
+					time.Sleep(6 * time.Second) // until 3 s after the stop
 				}
 				m.PublishMsg(out)
 				clear(out.Header["traceparent"])

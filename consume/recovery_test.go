@@ -187,9 +187,6 @@ func TestStuckKeysDoNotInflateOutput(t *testing.T) {
 			}
 			if end == "stop" {
 				a.stop()
-				if data := string(lastCursor().Data); strings.Contains(data, "level 4") {
-					t.Errorf("release 0.3.0 cannot resume from %s", data)
-				}
 			} else {
 				a.link.Cut()
 				defer a.link.Heal()

@@ -34,7 +34,6 @@ func TestConcurrentFirstMembersAgreeOnStart(t *testing.T) {
 // program's connection, as in a unit test.
 func TestNewGroupBeginsAtStart(t *testing.T) {
 	withFixture(t, func(t *testing.T, b *fixture) {
-		b.node("raises") // TestNewGroupStartsWithFewRequests is about level 2
 		n := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "a", Conn: b.s.Connect()}))(t)
 		defer n.Leave(natstest.Within(t, time.Hour))
 		b.publish(3, 1)

@@ -56,7 +56,7 @@ func ParseGroup(name string, entries []kv.Entry) (g Group, ok bool) {
 func (g *Group) addCursor(part int, data []byte) {
 	cur, ok := ParseCursor(data)
 	partitions := cur.PartitionCount()
-	// A process of release 0.2.0 may leave cursors for another number of partitions before it exits.
+	// A store can have cursors for another number of partitions, which release 0.2.0 has left.
 	if !ok || !validPartitions(partitions, g.Start.Filter) || partitions != cmp.Or(g.Start.Partitions, partitions) {
 		return
 	}

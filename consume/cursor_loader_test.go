@@ -12,16 +12,16 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// beginAsOld stores a cursor as release 0.2.0 does. The tests in tests/consume_test.go run that release itself.
-func (b *fixture) beginAsOld() {
+// beginWithoutStartRecord stores a cursor as release 0.2.0 has, which implies 1,024 partitions.
+func (b *fixture) beginWithoutStartRecord() {
 	b.t.Helper()
 	const record = `{"stream":"ORDERS","created":"2026-01-01T00:00:00Z","key_token":2,"seq":111,"pid":"a"}`
 	bucket := inside.Host(b.node("old")).Session.Bucket()
 	natstest.Must(bucket.Put(b.t.Context(), kv.Write{Key: consumerecord.CursorKey("g", 0), Value: []byte(record)}))(b.t)
 }
 
-// beginAtLevel2 stores the start record that release 0.3.0 writes on a fabric of level 2.
-func (b *fixture) beginAtLevel2() {
+// beginWithManyPartitions stores a start record as release 0.3.0 has, with 1,024 partitions.
+func (b *fixture) beginWithManyPartitions() {
 	b.t.Helper()
 	bucket := inside.Host(b.node("old")).Session.Bucket()
 	natstest.Must(bucket.Put(b.t.Context(), kv.Write{Key: consumerecord.StartKey("g"), Value: []byte(`{"partitions":1024,"level":3}`)}))(b.t)
@@ -51,7 +51,7 @@ func TestNewGroupStartsWithFewRequests(t *testing.T) {
 func TestMoveCostsTwoWritesPerPartition(t *testing.T) {
 	natstest.Slow(t)
 	withFixture(t, func(t *testing.T, b *fixture) {
-		b.beginAtLevel2()
+		b.beginWithManyPartitions()
 		a, c := b.join("a", Config{}, nil), b.join("b", Config{}, nil)
 		writes := func() uint64 {
 			b.publish(20, 20)
