@@ -28,7 +28,7 @@ func HintAtVerbs(consume, consumer *cobra.Command) {
 		hinted.Hint = "did you mean: " + consumer.CommandPath() + " " + verb.Use
 		return &hinted
 	}
-	checkArgs, flagError, run := consume.Args, consume.FlagErrorFunc(), consume.RunE
+	checkArgs, flagError := consume.Args, consume.FlagErrorFunc()
 	consume.Args = func(cmd *cobra.Command, args []string) error {
 		if err := checkArgs(cmd, args); err != nil {
 			return addHint(exit.AsUsage(err, cmd.CommandPath()))
@@ -36,11 +36,4 @@ func HintAtVerbs(consume, consumer *cobra.Command) {
 		return nil
 	}
 	consume.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error { return addHint(flagError(cmd, err)) })
-	consume.RunE = func(cmd *cobra.Command, args []string) error {
-		err := run(cmd, args)
-		if exit.Code(err) == exit.NotFound {
-			return addHint(err)
-		}
-		return err
-	}
 }
