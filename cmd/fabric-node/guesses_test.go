@@ -34,6 +34,7 @@ func TestGuessedCommandsPointToTheRightOne(t *testing.T) {
 	url := natstest.Start(t).URL()
 	joinShop(t, url, "web-1")
 	shop := inShop(t, url)
+	shop(exit.Usage, "leader billing").stderr("did you mean election?")
 	shop(exit.Usage, "locks").stderr("did you mean lock list?")
 	shop(exit.NotFound, "consume lag").stderr("fabric-node consumer show GROUP")
 	shop(exit.Usage, "consume lag ORDERS").stderr("fabric-node consumer show GROUP")

@@ -27,8 +27,7 @@ type deletionRow struct {
 	except []string
 }
 
-// mail purge and PurgeDeadLetters have no row, because they refuse nothing. The old forms remove
-// and repair share the code of the commands here.
+// mail purge and PurgeDeadLetters have no row, because they refuse nothing.
 var deletionRows = []deletionRow{
 	{name: "fabric delete", ownFabric: true, use: useMailbox, call: commandCall("fabric delete --yes", "is in use")},
 	{name: "fabric prune", ownFabric: true, use: useJobAndGroup, call: commandCall("fabric prune --older-than 1s --yes", "nothing has been unused")},

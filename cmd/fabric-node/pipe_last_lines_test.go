@@ -82,7 +82,7 @@ func (c *lastLinesCell) lead() {
 
 func (c *lastLinesCell) holdIndex() {
 	if !c.hasIndex {
-		c.do(c.program, `{"op":"join","id":0,"group":"NAME"}`)
+		c.do(c.program, `{"op":"join","id":0,"group":"NAME","barrier":"index"}`)
 		c.program.awaitLine(fields{"type": "work", "first": 0})
 		c.hasIndex = true
 	}
@@ -212,7 +212,7 @@ var lastOperations = map[string]struct {
 	"index put": {prepare: func(c *lastLinesCell) (string, func()) {
 		c.holdIndex()
 		return c.threeLines(`"op":"put","group":"NAME","index":0,"key":"cursor"`), func() {
-			c.do(c.peer, `{"op":"join","id":0,"group":"NAME"}`)
+			c.do(c.peer, `{"op":"join","id":0,"group":"NAME","barrier":"index"}`)
 			c.peer.send(`{"op":"get","id":%q,"group":%[1]q,"key":"cursor"}`, c.name)
 			c.checkResult(c.name + "-3")
 		}
@@ -429,7 +429,7 @@ func TestClosedPipeReleasesAllBeforeItsEventsAreRead(t *testing.T) {
 		p.awaitLine(fields{"type": "acquired"})
 		p.send(`{"op":"campaign","name":"billing"}`)
 		p.awaitLine(fields{"type": "leading"})
-		p.send(`{"op":"join","group":"crawl"}`)
+		p.send(`{"op":"join","group":"crawl","barrier":"index"}`)
 		p.awaitLine(fields{"type": "work", "first": 0, "total": 1})
 	}
 	closed := startPipe(t, url)

@@ -36,7 +36,7 @@ func TestSecretsAreNotPrinted(t *testing.T) {
 		"proxy":     {env: []string{"NATS_SOCKS_PROXY=socks5://u:" + canary + "@127.0.0.1:1"}},
 	}
 	commands := [][]string{
-		{"run"}, {"members"}, {"watch"}, {"send", "a", "x"}, {"broadcast", "x"}, {"request", "a", "x"}, {"publish", "t", "x"}, {"anycast", "s", "x"}, {"gather", "x"}, {"leader", "e"},
+		{"run"}, {"members"}, {"member", "watch"}, {"send", "a", "x"}, {"broadcast", "x"}, {"request", "a", "x"}, {"publish", "t", "x"}, {"anycast", "s", "x"}, {"gather", "x"}, {"election", "show", "e"},
 		{"lead", "e", "--", "true"}, {"balance"}, {"doctor"}, {"doctor", "--nagios"},
 	}
 	for way, give := range ways {

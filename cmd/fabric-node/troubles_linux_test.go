@@ -376,7 +376,7 @@ func (n *troubleFabric) exercise(tr trouble) (duringFault time.Time) {
 		time.Sleep(time.Until(began.Add(shippedLease + eventTimeTolerance))) // the leader may have renewed later than web-2
 	default:
 		n.until("leader", "^"+tr.leader+`\n?$`, func() string {
-			_, out, _ := runCLI(n.t, n.args("leader", "billing")...)
+			_, out, _ := runCLI(n.t, n.args("election", "show", "billing")...)
 			return out
 		})
 		n.until("members and status, which must list the same processes", `^the same$`, n.compareMembers)

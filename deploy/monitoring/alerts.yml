@@ -48,23 +48,17 @@ groups:
           runbook_url: &entry "https://github.com/natsfabric/natsfabric/blob/main/docs/troubleshooting.md#{{ $labels.code }}"
           next: 'fabric-node doctor -k {{ reReplaceAll "/" " -e " $labels.fabric }}'
 
-      # Every other problem that status shows. The delays cover restarts and deployments. The second source is for processes
-      # of release 0.4.0 and earlier, which report only how many problems of each severity there are.
+      # Every other problem that status shows. The delays cover restarts and deployments.
       - alert: NatsfabricCriticalProblem
         expr: |
           (
             max by (fabric, code, object) (natsfabric_problems_by_object{severity="critical"})
             and on (fabric, code, object) count_over_time(natsfabric_problems_by_object{severity="critical"}[5m]) > 1
-            or (
-              max by (fabric) (natsfabric_problems{severity="critical"}) > 0
-              and on (fabric) sum_over_time(natsfabric_problems{severity="critical"}[5m]) > natsfabric_problems{severity="critical"}
-              unless on (fabric) natsfabric_problems_by_object
-            )
           ) unless on (fabric) fabric_code:natsfabric_outage:max
         for: 2m
         labels: {severity: critical}
         annotations: &problem
-          summary: '{{ with $labels.object }}{{ . }} in {{ end }}{{ $labels.fabric }} has {{ with $labels.code }}the problem {{ . }}{{ else }}a problem{{ end }}'
+          summary: '{{ with $labels.object }}{{ . }} in {{ end }}{{ $labels.fabric }} has the problem {{ $labels.code }}'
           runbook_url: *entry
           next: &status 'fabric-node status -k {{ reReplaceAll "/" " -e " $labels.fabric }}'
       # Only a running member reports failing workers and stuck keys. So these two problems count for another two minutes,
@@ -80,11 +74,6 @@ groups:
                 max_over_time(natsfabric_problems_by_object{severity="warning", code="consumer_stuck"}[2m])
                 and on (fabric, object) max_over_time(natsfabric_problems_by_object{code="consumer_no_members"}[1m])
               )
-            )
-            or (
-              max by (fabric) (natsfabric_problems{severity="warning"}) > 0
-              and on (fabric) sum_over_time(natsfabric_problems{severity="warning"}[5m]) > natsfabric_problems{severity="warning"}
-              unless on (fabric) natsfabric_problems_by_object
             )
           ) unless on (fabric) fabric_code:natsfabric_outage:max
         for: 5m

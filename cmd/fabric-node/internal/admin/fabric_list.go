@@ -13,8 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/status"
 )
 
-// NewFabricList returns the command fabric list.
-func NewFabricList(a *cli.App) *cobra.Command {
+func newFabricList(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
 		Short: "List the fabrics of a server, with their groups and elections",
@@ -28,6 +27,7 @@ stream even while it is empty, so delete the fabrics that are no longer used.`,
   fabric-node fabric list -o json | jq -r '.fabrics[] | select(.members == 0).cluster'`,
 		Args: cli.Exactly(0, 0, ""),
 		RunE: a.OneShot(func(ctx context.Context, _ []string) error {
+			a.IgnoresFabric = true
 			return a.WithStatusConfig(ctx, false, func(cfg status.Config) error { return listFabrics(ctx, a, cfg) })
 		}),
 	}

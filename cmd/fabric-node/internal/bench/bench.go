@@ -134,6 +134,7 @@ func bench(ctx context.Context, a *cli.App, f *benchFlags, fs *pflag.FlagSet, na
 	if fs.Changed("ttl") {
 		s.Lease = a.Opts.TTL
 	}
+	a.IgnoresFabric = true // it has one of its own
 	own := !a.Opts.ServerFlag && !a.Opts.ContextFlag
 	stop := func() error { return nil }
 	if own {

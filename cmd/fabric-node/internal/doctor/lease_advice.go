@@ -11,10 +11,18 @@ import (
 )
 
 // adviseLease advises a lease that outlasts an election among the servers, if a process has a
-// shorter one. While none runs, it goes by --ttl. This is not a warning, because a short lease is a
-// valid choice: it replaces a crashed leader sooner.
+// shorter one. While none runs, it goes by --ttl, or by what an unset lease would be. This is not
+// a warning, because a short lease is a valid choice: it replaces a crashed leader sooner.
 func (d *doctor) adviseLease(ctx context.Context, living []lease.SessionRecord) {
-	who, shortest := "a process", d.App.Opts.TTL
+	allowed := kv.ReplicatedLease
+	if limit, err := d.bucket.ReadMaxLease(ctx); err == nil && limit > 0 {
+		allowed = min(allowed, limit)
+	}
+
+	who, shortest := "a process", allowed
+	if d.App.Opts.TTLGiven {
+		shortest = d.App.Opts.TTL
+	}
 	for i, r := range living {
 		if i == 0 || r.Lease() < shortest {
 			who, shortest = r.PID, r.Lease()
@@ -25,7 +33,7 @@ func (d *doctor) adviseLease(ctx context.Context, living []lease.SessionRecord) 
 	}
 
 	fix := longerLeaseFix()
-	if limit, err := d.bucket.ReadMaxLease(ctx); err == nil && limit < kv.ReplicatedLease {
+	if allowed < kv.ReplicatedLease {
 		fix += "; first, as an admin: " + d.App.Command("fabric edit --lease %v", kv.ReplicatedLease)
 	}
 	d.reportShortLease(who, shortest, fix)
@@ -37,7 +45,7 @@ func (d *doctor) isShortLease(ttl time.Duration) bool {
 }
 
 func longerLeaseFix() string {
-	return fmt.Sprintf("use a lease of %v (--ttl, Config.Lease)", kv.ReplicatedLease)
+	return fmt.Sprintf("leave --ttl and Config.Lease unset, or use a lease of %v", kv.ReplicatedLease)
 }
 
 func (d *doctor) reportShortLease(who string, ttl time.Duration, fix string) {

@@ -25,16 +25,17 @@ type link [2]string
 
 // checkRoutes reports the pairs of running servers that have no route to each other. NATS does not
 // forward a message through a third server, so their clients cannot reach each other, although the
-// cluster has a majority and every server is healthy. nc is a connection of the system user.
-func (d *doctor) checkRoutes(ctx context.Context, nc *nats.Conn) {
+// cluster has a majority and every server is healthy. nc is a connection of the system user. It
+// returns the names of the running servers, or nil if they are unknown.
+func (d *doctor) checkRoutes(ctx context.Context, nc *nats.Conn) []string {
 	if nc.ConnectedClusterName() == "" {
-		return
+		return []string{replicas.PrintableName(nc.ConnectedServerName())}
 	}
 	table, err := readRoutes(ctx, nc)
 	if err != nil {
 		d.Found.add("routes", Unknown, "allow the system user to publish to $SYS.REQ.SERVER.PING.ROUTEZ, or check whether the server is overloaded",
 			"the servers do not list their routes: %v", err)
-		return
+		return nil
 	}
 
 	d.brokenLinks = table.brokenLinks()
@@ -45,6 +46,7 @@ func (d *doctor) checkRoutes(ctx context.Context, nc *nats.Conn) {
 	if len(d.brokenLinks) == 0 && len(table) > 1 {
 		d.Found.add("routes", healthy, "", "%d servers have routes to each other", len(table))
 	}
+	return table.running()
 }
 
 func (l link) fix() string {
@@ -62,12 +64,20 @@ func (d *doctor) linkFix(server string) string {
 	return ""
 }
 
-// brokenLinks returns the missing routes between running servers, sorted. A server is running if
-// another has a route to it, even if its own reply cannot arrive.
+// running returns the names of the running servers, sorted. A server is running if another has a
+// route to it, even if its own reply cannot arrive.
+func (t routeTable) running() []string {
+	names := slices.Collect(maps.Keys(t))
+	for _, peers := range t {
+		names = append(names, peers...)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// brokenLinks returns the missing routes between running servers, sorted.
 func (t routeTable) brokenLinks() []link {
-	running := slices.Concat(slices.Collect(maps.Values(t))...)
-	slices.Sort(running)
-	running = slices.Compact(running)
+	running := t.running()
 	lacks := func(from, to string) bool {
 		peers, replied := t[from]
 		return replied && !slices.Contains(peers, to)

@@ -11,8 +11,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// NewWatch returns the command member watch.
-func NewWatch(a *cli.App) *cobra.Command {
+func newWatch(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "watch",
 		Short: "Print members as they join, leave and fail",

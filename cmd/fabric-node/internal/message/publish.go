@@ -13,14 +13,14 @@ import (
 func NewPublish(a *cli.App) *cobra.Command {
 	var data sendOptions
 	cmd := &cobra.Command{
-		Use:   "publish TOPIC [DATA or -]",
+		Use:   "publish TOPIC DATA",
 		Short: "Send a message to the subscribers of a topic",
 		Long: `Send a message to all members that have joined TOPIC, for example with run --topic. The
 command also succeeds if there are none, because a publisher does not know its subscribers.
-Without DATA the message is empty, and - reads it from stdin.`,
+DATA may be - to read stdin, or "" for an empty message.`,
 		Example: `  fabric-node run -k shop --topic prices --print   # elsewhere
   fabric-node publish -k shop prices "apples 3"`,
-		Args: cli.Exactly(1, 2, "TOPIC [DATA or -]"),
+		Args: cli.Exactly(1, 2, "TOPIC DATA"),
 		RunE: a.OneShot(func(ctx context.Context, args []string) error {
 			data.topic = args[0]
 			if data.topic == "" {
