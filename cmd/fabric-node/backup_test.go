@@ -109,6 +109,7 @@ func TestMigrateWarnsOfSources(t *testing.T) {
 	natstest.Check(t, natstest.Stream(t, js, "PURGED").Purge(t.Context()))
 	old.Stop()
 
-	expect(t, exit.OK, "server", "migrate", "--from", old.StoreDir(), "--replicas", "1", "-s", natstest.Start(t).URL()).
-		stderr("stream PURGED has sources").nowhere("WHOLE has sources").nowhere("history has sources")
+	o := expect(t, exit.OK, "server", "migrate", "--from", old.StoreDir(), "--replicas", "1", "-s", natstest.Start(t).URL())
+	o.stderr("stream PURGED has sources").nowhere("WHOLE has sources")
+	o.nowhere("history has sources")
 }
