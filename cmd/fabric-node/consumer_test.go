@@ -66,6 +66,44 @@ func TestConsumerShowCountsOnASlowLink(t *testing.T) {
 	shop(exit.Timeout, "consumer show bills --timeout 1s")
 }
 
+func TestConsumerCommandsReadOnlyTheirGroup(t *testing.T) {
+	natstest.Medium(t)
+	t.Parallel()
+	s := natstest.Start(t)
+	natstest.CreateStream(t, natstest.JetStream(t, s.Connect()), jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}})
+	node := joinShop(t, s.URL(), "worker")
+	for _, group := range []string{"bills", "mails"} {
+		c := natstest.Must(consume.Join(t.Context(), node, consume.Config{Stream: "ORDERS", Group: group}))(t)
+		natstest.Check(t, c.Leave(t.Context()))
+	}
+	natstest.Check(t, node.Leave(t.Context()))
+	nc := s.Connect()
+	requests := natstest.Must(nc.SubscribeSync("$JS.API.>"))(t)
+	natstest.Flush(t, nc)
+	shop := inShop(t, s.URL())
+	readsOther := func(code int, line string) (found bool) {
+		shop(code, line)
+		natstest.Flush(t, nc)
+		for m, err := requests.NextMsg(0); err == nil; m, err = requests.NextMsg(0) {
+			found = found || strings.Contains(m.Subject+string(m.Data), "mails")
+		}
+		return found
+	}
+
+	if !readsOther(exit.OK, "consumer list") {
+		t.Fatal("the test does not see the requests of consumer list")
+	}
+	for line, code := range map[string]int{
+		"consumer show bills": exit.OK, "consumer dismiss bills": exit.OK, "consumer retry bills --all": exit.OK,
+		"consumer skip bills 1": exit.NotFound, "consumer delete bills --dry-run": exit.OK,
+		"consumer reset bills --from start --dry-run": exit.OK,
+	} {
+		if readsOther(code, line) {
+			t.Errorf("%s reads the group mails", line)
+		}
+	}
+}
+
 func TestConsumerVerbs(t *testing.T) {
 	natstest.Gate(t)
 	t.Parallel()
@@ -98,8 +136,6 @@ func TestConsumerVerbs(t *testing.T) {
 	shop(exit.NotFound, "consumer show bils").stderr(`no consumer group "bils"`, "did you mean bills?", "fabric-node consumer list")
 	offers(t, s.URL(), "consumer skip bills", "1 2")
 	shop(exit.NotFound, "consumer show ORDERS").stderr("one of its groups: bills")
-	shop(exit.NotFound, "consume OTHER --group bils").stderr("did you mean bills?")
-	shop(exit.OK, "consume OTHER --group bills").stderr("consumes the stream ORDERS, not OTHER")
 	shop(exit.NotFound, "consumer skip bills 99")
 	shop(exit.Failed, "consumer delete bills --yes").stderr("in use by worker")
 

@@ -77,7 +77,7 @@ var wrappers = []wrapper{
 		giveUpFlags: []string{"--restart-policy", "never"}, isService: true, servesHTTP: true, awaitTurn: (*contractWork).awaitFirstIndex,
 	},
 	{
-		name: "consume", args: "consume STREAM -p work --key-token 2 --workers 1", standby: "consuming", move: "group drain GROUP a",
+		name: "consume", args: "consume STREAM --group work --key-token 2 --workers 1", standby: "consuming", move: "group drain GROUP a",
 		failureCode: "consumer_stuck", giveUpFlags: []string{"--attempts", "1"}, servesHTTP: true, moveWaits: true,
 	},
 	{

@@ -54,7 +54,7 @@ var userTasks = map[string]userTask{
 	// With the default timeout, a failed join would name the subject, and hide a missing warning.
 	"group": {line: "balance --timeout 2m -p crawl -- sh -c 'printenv DONE; exec sleep 600'", shared: true, inGroup: true},
 	"consume": {
-		line: "consume ORDERS -p crawl --key-token 2 -- cat", shared: true, inGroup: true,
+		line: "consume ORDERS --group crawl --key-token 2 -- cat", shared: true, inGroup: true,
 		offer: func(f *securedFabric) { f.publishOrder(workDone) },
 	},
 

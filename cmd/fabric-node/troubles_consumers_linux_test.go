@@ -140,7 +140,7 @@ func (n *troubleFabric) killAfterSkips() {
 	for seq := range skips {
 		n.do(0, "consumer", "skip", "ORDERS", fmt.Sprint(seq+1))
 	}
-	n.start("standby", "consume", "ORDERS", "-i", "standby", "--key-token", "2", "-s", n.url("u"), "--", "false")
+	n.start("standby", "consume", "ORDERS", "--group", "ORDERS", "-i", "standby", "--key-token", "2", "-s", n.url("u"), "--", "false")
 	untilPrinted(n.t, `(?m)^standby +ORDERS 32/64`, n.args("status")...)
 	untilPrinted(n.t, `(?m)^ *\d+ +bills `, n.args("consumer", "show", "ORDERS")...)
 	n.until("the metrics", fmt.Sprintf("^%d$", skips), func() string { return fmt.Sprint(n.scrape()[series]) })
@@ -191,7 +191,7 @@ func (n *troubleFabric) publishOrders(count int) {
 
 // consumeOrders starts the member bills, waits until it reports, and returns the address of its HTTP server.
 func (n *troubleFabric) consumeOrders(rest ...string) string {
-	at := n.start("bills", "consume", append([]string{"ORDERS", "-i", "bills", "--key-token", "2", "-s", n.url("u")}, rest...)...)
+	at := n.start("bills", "consume", append([]string{"ORDERS", "--group", "ORDERS", "-i", "bills", "--key-token", "2", "-s", n.url("u")}, rest...)...)
 	untilPrinted(n.t, `(?ms)^bills +ORDERS 64/64.*^ORDERS +ORDERS +1 `, n.args("status")...)
 	return at
 }

@@ -39,7 +39,7 @@ func TestLostLeaseStopsAllWork(t *testing.T) {
 		cell      lossCell
 	}{
 		{"balance", 8, "reads of /proc", commandCell("balance -p crawl -n %d")},
-		{"consume", 8, "reads of /proc", commandCell("consume ORDERS --key-token 2 --workers %d")},
+		{"consume", 8, "reads of /proc", commandCell("consume ORDERS --group ORDERS --key-token 2 --workers %d")},
 		{"pipe", 64, "visits of grants", pipeCell},
 		{"locks", 50, "", goCell(holdLocks)},
 		{"elections", 10, "", goCell(leadElections)},

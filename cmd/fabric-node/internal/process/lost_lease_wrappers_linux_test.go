@@ -146,7 +146,7 @@ func pipeCell(t *testing.T, size int) (visits int) {
 		const lease = 5 * time.Second
 		w.start(t, "pipe", "--ttl", lease.String())
 
-		fmt.Fprintf(commands, `{"op":"consume","stream":"ORDERS","group":"bills","key_token":2,"workers":%d}`+"\n", size)
+		fmt.Fprintf(commands, `{"op":"consume","group":"ORDERS","stream":"ORDERS","group":"bills","key_token":2,"workers":%d}`+"\n", size)
 		natstest.Eventually(t, "all messages", func() bool {
 			return strings.Count(events.String(), `"type":"message"`) == size
 		})
