@@ -36,7 +36,7 @@ func TestGuessedCommandsPointToTheRightOne(t *testing.T) {
 	shop := inShop(t, url)
 	shop(exit.Usage, "leader billing").stderr("did you mean election?")
 	shop(exit.Usage, "locks").stderr("did you mean lock list?")
-	shop(exit.NotFound, "consume lag").stderr("fabric-node consumer show GROUP")
+	shop(exit.Usage, "consume lag").stderr("fabric-node consumer show GROUP")
 	shop(exit.Usage, "consume lag ORDERS").stderr("fabric-node consumer show GROUP")
 	shop(exit.Usage, "consume skip ORDERS 7").stderr("fabric-node consumer skip GROUP SEQUENCE")
 	shop(exit.Usage, "consume retry ORDERS --all").stderr("fabric-node consumer retry GROUP")
