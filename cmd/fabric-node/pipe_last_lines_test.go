@@ -419,6 +419,38 @@ func TestPipeRejectsMessagesAfterASignal(t *testing.T) {
 	}
 }
 
+// The senders of these messages have their confirmations, so a stop must not drop them.
+func TestPipeDeliversWhatItHasConfirmed(t *testing.T) {
+	natstest.Medium(t)
+	t.Parallel()
+	for name, stop := range map[string]func(p *pipeProcess, re int){
+		"signal": func(p *pipeProcess, re int) {
+			natstest.Check(p.t, p.Process.Signal(syscall.SIGTERM))
+			p.awaitLine(fields{"type": "leaving"})
+			time.Sleep(100 * time.Millisecond) // the member has stopped receiving
+			p.send(`{"op":"reply","re":%d}`, re)
+		},
+		"end of the input": func(p *pipeProcess, _ int) { p.in.Close() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			url := natstest.Start(t).URL()
+			peer := startPipe(t, url)
+			p := startPipe(t, url, "-i", "busy", "--at-once", "1", "--timeout", "1m")
+			peer.send(`{"op":"request","to":"busy"}`)
+			re := p.awaitReplyID(fields{"type": "message"})
+			for i := range 20 {
+				peer.sendAndAwaitResult(`{"op":"send","id":1,"to":"busy","data":"%d"}`, i)
+			}
+
+			stop(p, re)
+			for i := range 20 {
+				p.awaitLine(fields{"type": "message", "data": fmt.Sprint(i)})
+			}
+			p.exits(exit.OK)
+		})
+	}
+}
+
 // A program may close its output and wait for the exit without reading its events.
 func TestClosedPipeReleasesAllBeforeItsEventsAreRead(t *testing.T) {
 	natstest.Gate(t)
