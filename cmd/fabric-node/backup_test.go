@@ -34,7 +34,9 @@ func TestBackupAndRestore(t *testing.T) {
 	node := joinShop(t, old, "web", withMailbox)
 	natstest.Check(t, node.SendMsg(t.Context(), &fabric.Message{To: "away", Mode: fabric.Durable}))
 	natstest.CreateStream(t, jetStreamAt(t, old), jetstream.StreamConfig{Name: "AUDIT"})
-	onShop(t, exit.OK, old, "fabric backup", file).stdout("fab_shop_production_mail").stderr("not in the backup: AUDIT")
+	onShop(t, exit.Failed, old, "fabric backup -q", file).stderr("other streams: AUDIT", "--omit")
+	expect(t, exit.OK, "fabric", "restore", "--check", file).stdout("fab_shop_production_mail")
+	onShop(t, exit.OK, old, "fabric backup --omit *", file).stdout("fab_shop_production_mail")
 	onShop(t, exit.NotFound, old, "fabric backup --stream TYPO", file)
 	onShop(t, exit.Failed, old, "fabric restore", file).nowhere("delete")
 	expect(t, exit.Usage, "fabric", "restore", "-k", "other", "-s", fresh, file).stderr("shop/production")
@@ -81,7 +83,8 @@ func TestBackupNeedsTheDocumentedPermissions(t *testing.T) {
 
 	file := filepath.Join(t.TempDir(), "shop.zip")
 	onShop(t, exit.Connect, "nats://less:p@"+addr, "fabric backup", file).stderr("$JS.API.CONSUMER.CREATE")
-	onShop(t, exit.OK, "nats://backup:p@"+addr, "fabric backup", file).stderr("cannot tell which other streams")
+	onShop(t, exit.Failed, "nats://backup:p@"+addr, "fabric backup", file).stderr("cannot be listed", "--omit '*'")
+	onShop(t, exit.OK, "nats://backup:p@"+addr, "fabric backup --omit *", file)
 	onShop(t, exit.Connect, "nats://backup:p@"+addr, "fabric restore", file).stderr("unrestricted user")
 }
 

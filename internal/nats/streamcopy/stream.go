@@ -31,6 +31,12 @@ type State struct {
 	Consumers int       `json:"consumer_count"`
 }
 
+// IsUnused reports whether the stream has never held a message.
+func (info StreamInfo) IsUnused() bool {
+	beforeFirst := uint64(max(info.Config.Int("first_seq"), 1) - 1)
+	return info.State.Messages == 0 && info.State.LastSeq <= beforeFirst
+}
+
 // IsNotFound reports whether err says that a stream does not exist.
 func IsNotFound(err error) bool { return jsapi.HasCode(err, jetstream.JSErrCodeStreamNotFound) }
 

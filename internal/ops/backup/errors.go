@@ -9,6 +9,8 @@ var (
 	ErrOption = errors.New("invalid choice")
 	// ErrNoStream means that a stream which the caller has named does not exist.
 	ErrNoStream = errors.New("no such stream")
+	// ErrUnnamedStreams means that nobody has said whether some streams belong in a backup.
+	ErrUnnamedStreams = errors.New("the backup is written, but without the account's other streams")
 	// ErrOldServer means that the servers cannot restore a backup.
 	ErrOldServer = errors.New("a restore needs nats-server 2.15 or later")
 	// ErrExists means that a restore would overwrite data.

@@ -37,7 +37,8 @@ type restore struct {
 	file    *File
 	streams []*Stream // those of the file that are not kept, with the bucket first
 
-	// leftovers are the copies of an interrupted run, with the bucket first.
+	// leftovers are the copies of an interrupted run and the streams that have never held a message,
+	// with the bucket first.
 	leftovers []string
 	// alreadyCopied means that an interrupted run has restored all data, and unlocked the bucket.
 	alreadyCopied bool
@@ -46,7 +47,8 @@ type restore struct {
 // Restore creates the streams of f, and returns when the fabric is open. Messages keep their times
 // and sequences, except that the bucket's are above all earlier fencing tokens.
 //
-// It deletes only what an interrupted call has left, so after an error it can be called again.
+// It deletes only what an interrupted call has left, and streams that have never held a message.
+// So after an error it can be called again.
 // Unless the error wraps [ErrUnfinished], no data has changed.
 func Restore(ctx context.Context, f *File, to Target) error {
 	if err := to.CheckFile(f); err != nil {

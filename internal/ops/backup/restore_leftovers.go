@@ -79,8 +79,11 @@ func (r *restore) inspect(ctx context.Context, name string) (streamcopy.StreamIn
 
 // isLeftover reports whether a stream has nothing that the restore does not create again.
 func (r *restore) isLeftover(info streamcopy.StreamInfo, kind streamcopy.Kind) bool {
+	if kind == streamcopy.Unmarked { // programs create their streams again after a loss
+		return info.IsUnused() && info.Config.Text("name") != r.streams[0].Name
+	}
 	if kind != streamcopy.UsedCopy {
-		return kind != streamcopy.Unmarked
+		return true
 	}
 
 	// No client can publish to a stream without subjects, so its new messages are from its origins.

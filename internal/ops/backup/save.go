@@ -14,9 +14,11 @@ type Source struct {
 	Client streamcopy.Client
 	Bucket string
 
-	Extra   []string // streams to copy beside the fabric's own and those of its consumer groups
-	Omit    []string // streams of consumer groups to leave out
-	Release string   // of this program
+	// Extra has streams to copy beside the fabric's own and those of its consumer groups, and Omit
+	// streams to leave out. Both take patterns with *, but only its name omits a group's stream.
+	Extra, Omit []string
+
+	Release string // of this program
 	Warn    Printf
 }
 
@@ -32,10 +34,16 @@ func (src Source) Save(ctx context.Context, w io.Writer) (*Manifest, error) {
 		return nil, err
 	}
 
+	// The patterns are matched only once, or short-lived streams could keep the backup from ending.
+	matched, err := src.matchPatterns(ctx)
+	if err != nil {
+		return nil, err
+	}
+
 	// A group or the first mailbox can appear during the copy, with progress in the copied bucket.
 	// Its streams are then added, and the passes repeated.
 	file := newFileWriter(w)
-	chosen := newSelection(src)
+	chosen := newSelection(src, matched)
 	var order copyOrder
 	for {
 		grew, err := chosen.update(ctx)

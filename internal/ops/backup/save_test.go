@@ -208,7 +208,7 @@ func TestStreamsOfGroups(t *testing.T) {
 		natstest.DeleteStream(t, s.js, "GONE")
 
 		src := s.source()
-		src.Omit = []string{"HUGE", "TYPO"}
+		src.Omit = []string{"HUGE", "*"}
 		var once sync.Once
 		src.Client = s.relayed(func(endpoint string, _ *nats.Msg) bool {
 			if strings.HasPrefix(endpoint, "CONSUMER.CREATE") {
@@ -222,6 +222,6 @@ func TestStreamsOfGroups(t *testing.T) {
 				t.Errorf("the backup has %s: %v, want %v", name, got, want)
 			}
 		}
-		s.wantWarnings("GONE", "TYPO")
+		s.wantWarnings("GONE")
 	})
 }

@@ -29,7 +29,8 @@ func newFabricRestore(a *cli.App) *cobra.Command {
 		Long: `Check FILE, and create the fabric and the streams in it, with fencing tokens above all
 earlier ones. Stop the fabric's processes and the publishers of those streams first. The
 command overwrites nothing: it refuses if the fabric exists, or a stream that --keep does
-not name. It ends by waiting for the fabric's longest lease.
+not name. Only a stream that has never held a message is replaced. The command ends by
+waiting for the fabric's longest lease.
 
 No process can join a half-restored fabric. If the command fails or is interrupted, run it
 again. It gives up after 10m without progress, or a longer --timeout. Warnings appear even
