@@ -55,7 +55,12 @@ func Write(path string, mode fs.FileMode, fill func(io.Writer) error, install fu
 		return err
 	}
 
-	err = SyncDir(filepath.Dir(path))
+	return SyncName(path)
+}
+
+// SyncName makes the name of the file at path survive a power failure, where that is possible.
+func SyncName(path string) error {
+	err := SyncDir(filepath.Dir(path))
 	if isSyncImpossible(err) {
 		return nil // the file is in place, and no retry could sync this directory
 	}

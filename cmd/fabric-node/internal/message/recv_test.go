@@ -1,7 +1,10 @@
 package message
 
 import (
+	"errors"
+	"io"
 	"os"
+	"path/filepath"
 	"runtime"
 	"testing"
 )
@@ -28,6 +31,33 @@ func TestReceivedFileKeepsASafeName(t *testing.T) {
 		}
 		if got, err := os.ReadDir(dir); len(got) != 1 || got[0].Name() != want {
 			t.Errorf("%q arrived as %v (%v), want %s", sent, got, err, want)
+		}
+	}
+}
+
+type failingDisk struct{}
+
+var errDisk = errors.New("the disk has failed")
+
+func (failingDisk) Sync() error { return errDisk }
+
+func TestFileThatCannotBeSyncedIsNotConfirmed(t *testing.T) {
+	dir := t.TempDir()
+	for name, to := range map[string]destination{
+		"a file":            {path: filepath.Join(dir, "dump")},
+		"redirected output": {direct: io.Discard, onDisk: failingDisk{}},
+	} {
+		file, err := to.sinkFor("dump", false)
+		if err != nil || file.onDisk == nil {
+			t.Fatalf("%s: got %+v, %v, want a sink with a file to sync", name, file, err)
+		}
+		file.onDisk = failingDisk{}
+
+		if err := file.commit(nil); !errors.Is(err, errDisk) {
+			t.Errorf("%s: commit = %v, want %v", name, err, errDisk)
+		}
+		if left, _ := os.ReadDir(dir); len(left) > 0 {
+			t.Errorf("%s: %v is left, want no file", name, left)
 		}
 	}
 }
