@@ -214,3 +214,22 @@ func TestJetStreamSubjects(t *testing.T) {
 		natstest.Check(t, js.Conn().FlushWithContext(ctx))
 	})
 }
+
+func TestPlainClientGetsEachMessageOfATopic(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, nc := join(t, s, "a"), s.Connect()
+		sub := natstest.Must(nc.SubscribeSync("fab.c.production.g.>"))(t)
+		natstest.Check(t, nc.Flush())
+
+		burst := numbers(1000) // in fake time, these could share frames
+		for _, text := range burst {
+			natstest.Check(t, a.Publish(t.Context(), "prices", []byte(text)))
+		}
+
+		for _, want := range burst {
+			if got := natstest.Must(sub.NextMsg(time.Second))(t).Data; string(got) != want {
+				t.Fatalf("the client got %.20q, want %q", got, want)
+			}
+		}
+	})
+}

@@ -102,9 +102,9 @@ func TestRedeliveredMessageIsForwardedOnce(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		relay := join(t, s, "relay", mailbox)
 		mustSendMail(t, relay, "relay", "order")
-		for attempt := range byte(2) {
+		for range 2 {
 			m := receiveMail(t, relay)
-			m.Data = []byte{attempt} // such as a timestamp
+			m.Data = []byte("invoice")
 			forward(t, relay, "last", *m)
 			done(t, m, errors.New("failed"))
 		}
@@ -114,12 +114,28 @@ func TestRedeliveredMessageIsForwardedOnce(t *testing.T) {
 	})
 }
 
+func TestAllPartsOfAForwardedMessageAreStored(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		relay := join(t, s, "relay", mailbox)
+		mustSendMail(t, relay, "relay", "abc")
+		m := receiveMail(t, relay)
+		for _, b := range m.Data {
+			part := *m
+			part.Data = []byte{b}
+			forward(t, relay, "last", part)
+		}
+		if got := waitingMail(t, relay, "last"); got != 3 {
+			t.Errorf("%d messages are stored, want 3", got)
+		}
+	})
+}
+
 func TestChangedIDOfAForwardedMessageIsChosen(t *testing.T) {
 	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		relay := join(t, s, "relay", mailbox)
 		for _, pid := range []string{"a", "b"} {
-			mustSendMail(t, join(t, s, pid), "relay", pid)
+			mustSendMail(t, join(t, s, pid), "relay", "order")
 			m := receiveMail(t, relay)
 			m.ID += 1 << 32
 			forward(t, relay, "last", *m)
@@ -130,15 +146,13 @@ func TestChangedIDOfAForwardedMessageIsChosen(t *testing.T) {
 	})
 }
 
-// The first sender retries with the same ID, and the relay changes each copy in another way.
+// The first sender retries with the same ID, and the relay changes the data in place.
 func TestRetriedMessageIsForwardedOnce(t *testing.T) {
 	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, relay := join(t, s, "a"), join(t, s, "relay")
-		var stamp byte
 		go relay.Handle(t.Context(), 1, func(ctx context.Context, m *fabric.Message) ([]byte, error) {
-			stamp++
-			m.Data[0] = stamp
+			m.Data[0]++
 			m.To = fabric.PID(m.Type)
 			m.Mode = fabric.Durable
 			return nil, relay.SendMsg(ctx, m)

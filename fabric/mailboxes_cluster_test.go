@@ -52,12 +52,15 @@ func TestRemoveMailboxesOfABusyProcess(t *testing.T) {
 		for i, tt := range []struct {
 			name       string
 			killedFor  time.Duration // 0: the process keeps running
-			tapped     bool          // a subscriber on a wildcard gets the probe
+			cutOffFor  time.Duration
+			tapped     bool // a subscriber on a wildcard gets the probe
 			asControl  bool
 			wantErr    error
 			wantStored int
 		}{
 			{name: "it is running", wantErr: fabric.ErrPIDInUse, wantStored: messages},
+			{name: "it is running, and the probe is refused", asControl: true, wantErr: fabric.ErrPIDInUse, wantStored: messages},
+			{name: "it is reconnecting", cutOffFor: 2 * time.Second, wantErr: fabric.ErrPIDInUse, wantStored: messages},
 			{name: "it was just killed", killedFor: 10 * time.Millisecond},
 			{name: "it was just killed, and the probe is refused", killedFor: 10 * time.Millisecond, asControl: true},
 			{name: "its lease has expired, beside a subscriber", killedFor: lease + time.Second, tapped: true},
@@ -79,12 +82,16 @@ func TestRemoveMailboxesOfABusyProcess(t *testing.T) {
 				crash(busy, link.Link)
 				time.Sleep(tt.killedFor)
 			}
+			if tt.cutOffFor > 0 {
+				link.Cut()
+				time.AfterFunc(tt.cutOffFor, link.Heal)
+			}
 			admin := config("admin", c.Link(2))
 			if tt.asControl {
 				admin.NATS = append(admin.NATS, nats.UserInfo(control.Username, control.Password))
 			}
 
-			err := fabric.RemoveMailboxes(within(t, time.Second), admin, pid)
+			err := fabric.RemoveMailboxes(within(t, lease+2*time.Second), admin, pid)
 
 			if !errors.Is(err, tt.wantErr) {
 				t.Errorf("%s: RemoveMailboxes = %v, want %v", tt.name, err, tt.wantErr)

@@ -59,6 +59,41 @@ func TestDedup(t *testing.T) {
 	})
 }
 
+func TestDedupRefusesOtherContent(t *testing.T) {
+	for name, change := range map[string]func(*fabric.Message){
+		"data":  func(m *fabric.Message) { m.Data = []byte("paid") },
+		"type":  func(m *fabric.Message) { m.Type = "Paid" },
+		"topic": func(m *fabric.Message) { m.Topic = "paid" },
+	} {
+		natstest.FakeTime(t, func(t *testing.T) {
+			handled := 0
+			h := middleware.Dedup{}.Handler(func(_ context.Context, m *fabric.Message) ([]byte, error) {
+				handled++
+				m.Data = []byte("changed by the handler")
+				return nil, nil
+			})
+			natstest.Must(h(t.Context(), keyed("a", "1")))(t)
+
+			// A mailbox retries once a minute, and so for longer than the window.
+			other := keyed("a", "1")
+			change(other)
+			for range 10 {
+				if _, err := h(t.Context(), other); !errors.Is(err, middleware.ErrKeyReused) {
+					t.Fatalf("with another %s: got %v, want ErrKeyReused", name, err)
+				}
+				time.Sleep(time.Minute)
+			}
+
+			duplicate := keyed("a", "1")
+			duplicate.Header.Set("Request-Id", "2")
+			natstest.Must(h(t.Context(), duplicate))(t)
+			if handled != 1 {
+				t.Errorf("with another %s: handled %d messages, want 1", name, handled)
+			}
+		})
+	}
+}
+
 // Messages that fail again and again do not push out the memory of those that were handled.
 func TestDedupFailures(t *testing.T) {
 	handled := 0

@@ -19,6 +19,8 @@ var (
 	// ErrDuplicate means that [Dedup] found that the request was already handled. The earlier reply is not
 	// stored.
 	ErrDuplicate = errors.New("middleware: duplicate")
+	// ErrKeyReused means that [Dedup] has handled a message with the same key and other content.
+	ErrKeyReused = errors.New("middleware: the key was used for a message with other content; give each message its own key")
 )
 
 // These are the Codes of the [fabric.RemoteError] that a sender gets for these errors.
@@ -27,6 +29,7 @@ const (
 	CodeTimeout   = "Timeout"
 	CodeThrottled = "Throttled"
 	CodeDuplicate = "Duplicate"
+	CodeKeyReused = "KeyReused"
 )
 
 var codes = map[error]string{
@@ -34,6 +37,7 @@ var codes = map[error]string{
 	ErrTimeout:   CodeTimeout,
 	ErrThrottled: CodeThrottled,
 	ErrDuplicate: CodeDuplicate,
+	ErrKeyReused: CodeKeyReused,
 }
 
 // A PanicError is a recovered panic. It wraps [ErrPanic]. Senders get its text, so the text does not

@@ -76,6 +76,19 @@ func TestSend(t *testing.T) {
 	}
 }
 
+// A durable message counts as a retry only if it has the same bytes.
+func TestEqualMapsHaveEqualBytes(t *testing.T) {
+	fields := map[string]any{"a": 1, "b": 2, "c": 3, "d": 4}
+	encodings := map[string]bool{}
+	for range 100 {
+		data := natstest.Must(protobuf.Codec{}.Marshal(natstest.Must(structpb.NewStruct(fields))(t)))(t)
+		encodings[string(data)] = true
+	}
+	if len(encodings) != 1 {
+		t.Errorf("got %d encodings of one value, want 1", len(encodings))
+	}
+}
+
 func TestTypeName(t *testing.T) {
 	for typ, want := range map[reflect.Type]string{
 		reflect.TypeFor[structpb.Struct]():   "google.protobuf.Struct",

@@ -1,6 +1,7 @@
 package intake
 
 import (
+	"fmt"
 	"hash/crc32"
 	"io"
 	"time"
@@ -118,6 +119,9 @@ func (s *Stream) tryRead(p []byte) (n int, wait bool, err error) {
 	l := s.Link
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if len(s.parts) == 0 && s.err == io.EOF && s.read < s.Size {
+		return 0, false, fmt.Errorf("%w: it has ended after %d of %d announced bytes", errdefs.ErrStreamAborted, s.read, s.Size)
+	}
 	if len(s.parts) == 0 {
 		return 0, s.err == nil, s.err
 	}
@@ -154,7 +158,7 @@ func (s *Stream) Finish(abort bool) (sendAck bool) {
 	}
 	s.closed = true
 	switch {
-	case s.err == io.EOF && !abort && len(s.parts) == 0:
+	case s.err == io.EOF && !abort && len(s.parts) == 0 && s.read >= s.Size:
 		l.win.Accepted(0) // acknowledge the end of the stream, which the writer waits for
 	case s.err == nil && !abort && s.read == s.Size:
 		s.err, l.fullyRead = io.ErrClosedPipe, true // only the end is missing: processStreamPart accepts it later

@@ -6,8 +6,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/protocol/window"
 )
 
-// Since level 4, the tags of a byte stream's probes and acks carry extra information in their Type. Earlier
-// releases leave the Type empty and ignore it, so it can be sent to every peer.
+// The tags of a byte stream's probes and acks carry extra information in their Type.
 const (
 	// streamWriterPrefix begins the Type of a stream's probes. The writer's incarnation follows.
 	streamWriterPrefix = "w"
@@ -20,17 +19,17 @@ const (
 // MaxStreamsPerPeer is how many streams one PID may have open to one node. Both ends enforce it.
 const MaxStreamsPerPeer = 4096
 
-// FirstStreamGrant replaces FirstGrant on a stream whose probes have a StreamProbeType. It is small, so that
-// thousands of streams need little memory. Such a writer must cut its parts to fit the window.
+// FirstStreamGrant replaces FirstGrant on a stream. It is small, so that thousands of streams need
+// little memory. A writer must cut its parts to fit the window.
 var FirstStreamGrant = window.Grant{Seq: 256, Bytes: 32 << 10}
 
-// StreamProbeType returns the Type for the probes of a stream. It tells the reader that the writer can work
-// with FirstStreamGrant, and which incarnation to look for in the view. incarnation is 0 if the writer has none.
+// StreamProbeType returns the Type for the probes of a stream. It tells the reader which
+// incarnation to look for in the view. incarnation is 0 if the writer has none.
 func StreamProbeType(incarnation uint64) string {
 	return string(AppendID([]byte(streamWriterPrefix), incarnation))
 }
 
-// ParseStreamProbeType parses the result of StreamProbeType. ok is false for the probe of an earlier release.
+// ParseStreamProbeType parses the result of StreamProbeType.
 func ParseStreamProbeType(typ string) (incarnation uint64, ok bool) {
 	digits, ok := strings.CutPrefix(typ, streamWriterPrefix)
 	if !ok || digits == "0" {

@@ -12,6 +12,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/screen"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/base/progress"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -59,9 +60,8 @@ func newMailDelete(a *cli.App) *cobra.Command {
 		Long: `Delete the mailbox of a PID that will not be used again, and the durable messages that wait
 for it. Its dead letters stay; mail purge deletes those.
 
-Stop the process first, because one that is reconnecting can count as stopped. Just after
-the mailbox's leader has changed, the command waits up to 7 s for a process that has
-crashed, so repeat it then, or raise --timeout.
+Stop the process first. If it has crashed, the command waits for up to one lease of that
+process, to be sure that it is gone. That wait does not count towards --timeout.
 
 The exit code is 1 if the process is running, and 4 if the PID has neither a mailbox nor
 waiting messages.`,
@@ -127,7 +127,7 @@ func changeMailboxes(ctx context.Context, a *cli.App, change func(context.Contex
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.Opts.Timeout)
-	defer cancel()
-	return change(ctx, a.Config(ep, true), cli.PIDsOf(pids)...)
+	return progress.Run(ctx, a.Opts.Timeout, func(ctx context.Context) error {
+		return change(ctx, a.Config(ep, true), cli.PIDsOf(pids)...)
+	})
 }
