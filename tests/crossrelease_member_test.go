@@ -24,8 +24,8 @@ import (
 
 // controlledMemberEnv makes the test binary run as a controlledMember, and holds its configuration.
 //
-// The files crossrelease_*_test.go are also compiled into the test binaries of earlier releases: see
-// crossReleaseOverlay. So they may use only API that those releases have, and must not declare a name that
+// The files crossrelease_*_test.go are also compiled into the test binary of the previous release: see
+// crossReleaseOverlay. So they may use only API that it has, and must not declare a name that
 // their tests already use.
 const controlledMemberEnv = "NATSFABRIC_TEST_CONTROLLED_MEMBER"
 

@@ -25,7 +25,7 @@ import (
 // nemesisMemberEnv makes the test binary run as a member of the nemesis, and holds its nemesisMemberConfig.
 const nemesisMemberEnv = "NATSFABRIC_NEMESIS_PROCESS"
 
-// This file is also compiled into release 0.2.0, which lacks asChild.
+// This file may not import nodetest, which has AsChild.
 func init() {
 	config := os.Getenv(nemesisMemberEnv)
 	if config == "" {
@@ -96,7 +96,7 @@ func (m *nemesisProcess) write(r nemesisRecord) {
 }
 
 // nemesisWorkloads are further loops that each member runs until ctx ends. This file is also compiled
-// against earlier releases, so a workload that needs newer API is added from a file whose name does not
+// against the previous release, so a workload that needs newer API is added from a file whose name does not
 // begin with "crossrelease_".
 var nemesisWorkloads []func(m *nemesisProcess, ctx context.Context)
 

@@ -62,9 +62,6 @@ func newConsumeWorkload(nm *nemesis) *consumeWorkload {
 	w := &consumeWorkload{nm: nm, js: natstest.JetStream(nm.t, nc)}
 	input := jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.*"}, Replicas: 3}
 	if *nemesisPartitioned {
-		if *nemesisOld || *nemesisAllOld {
-			nm.t.Fatal("the previous release cannot read a partitioned stream: leave out -nemesis.partitioned")
-		}
 		input.SubjectTransform = &jetstream.SubjectTransformConfig{Source: "orders.*", Destination: "orders.{{partition(48,1)}}.{{wildcard(1)}}"}
 	}
 	natstest.CreateStream(nm.t, w.js, input)
@@ -146,9 +143,6 @@ func (w *consumeWorkload) skipAndRetry(ctx context.Context, rng *rand.Rand, key 
 	pause.For(ctx, time.Duration(rng.Int64N(int64(4*time.Second))))
 	cfg := consume.Config{Group: consumeGroup}
 	_ = consume.SkipMessage(ctx, node, cfg, seq)
-	if *nemesisOld && len(w.nm.log.consumeHistory().skips[seq]) == 0 {
-		return // release 0.3.0 would store the output of a message that has succeeded again
-	}
 	pause.For(ctx, time.Duration(fixedAt-sharedClock()))
 	requested := sharedClock()
 	if consume.RetryMessage(ctx, node, cfg, seq) == nil {
@@ -237,8 +231,8 @@ func (w *consumeWorkload) history(deadline int64) consumeHistory {
 	}
 	h := w.nm.log.consumeHistory()
 	h.inputs, h.outputs, h.deadline = inputs, outputs, deadline
-	if *nemesisOld || slices.ContainsFunc(w.nm.windows, func(f faultWindow) bool { return f.kind == "bucket-deleted" }) {
-		h.retries = nil // release 0.3.0 can drop a request, and requests are stored in the bucket
+	if slices.ContainsFunc(w.nm.windows, func(f faultWindow) bool { return f.kind == "bucket-deleted" }) {
+		h.retries = nil // requests are stored in the bucket
 	}
 	return h
 }

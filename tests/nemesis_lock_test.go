@@ -24,14 +24,10 @@ import (
 var _ = addNemesisWorkload((*nemesisProcess).runLocks)
 
 // nemesisLocks has the locks that the members contend for, with how many goroutines of each member wait without a timeout
-// and with a short one. Three are enough for a local backlog. All locks have more contenders than slots. Members of release
-// 0.4.0 run their own copy of this file, in which they contend for the locks that are marked as shared.
-var nemesisLocks = map[string]struct {
-	limit, patient, impatient int
-	shared                    bool
-}{
-	"mutex":     {limit: 1, patient: 3, impatient: 1, shared: true},
-	"semaphore": {limit: 2, patient: 3, impatient: 1, shared: true},
+// and with a short one. Three are enough for a local backlog. All locks have more contenders than slots.
+var nemesisLocks = map[string]struct{ limit, patient, impatient int }{
+	"mutex":     {limit: 1, patient: 3, impatient: 1},
+	"semaphore": {limit: 2, patient: 3, impatient: 1},
 	"impatient": {limit: 4, impatient: 2},
 }
 
@@ -88,18 +84,12 @@ func (m *nemesisProcess) holdLock(ctx context.Context, locker *lock.Locker, name
 }
 
 // awaitLocks waits until every slot of every lock has been used again, and every patient contender has had its lock again.
-// So it fails if a crashed holder keeps a slot, or if a contender starves. While some members run the previous release, it
-// checks only the locks that they share, because the others may have fewer contenders than slots.
+// So it fails if a crashed holder keeps a slot, or if a contender starves.
 func (nm *nemesis) awaitLocks() {
 	nm.t.Helper()
-	var upgraded []string
+	var processes []string
 	for _, m := range nm.members {
-		if !m.old {
-			upgraded = append(upgraded, m.process())
-		}
-	}
-	if len(upgraded) == 0 {
-		return // the previous release is known to lose slots
+		processes = append(processes, m.process())
 	}
 	since := sharedClock()
 	failedBefore := nm.t.Failed()
@@ -111,13 +101,13 @@ func (nm *nemesis) awaitLocks() {
 	nodetest.Until(nm.t, func() error {
 		nm.log.mu.Lock()
 		defer nm.log.mu.Unlock()
-		return checkLocksUsedSince(nm.log.records, nm.log.writers, since, upgraded, len(upgraded) < len(nm.members))
+		return checkLocksUsedSince(nm.log.records, nm.log.writers, since, processes)
 	})
 }
 
 // checkLocksUsedSince checks that the records after the time since show every slot, and every patient contender of processes.
 // writers has the process of each record.
-func checkLocksUsedSince(records []nemesisRecord, writers []string, since int64, processes []string, onlyShared bool) error {
+func checkLocksUsedSince(records []nemesisRecord, writers []string, since int64, processes []string) error {
 	type use struct {
 		process, lock string // process is empty for a slot
 		number        uint64 // of the slot or the contender
@@ -130,9 +120,6 @@ func checkLocksUsedSince(records []nemesisRecord, writers []string, since int64,
 	}
 	var wrong []error
 	for name, l := range nemesisLocks {
-		if onlyShared && !l.shared {
-			continue
-		}
 		for slot := uint64(1); slot <= uint64(l.limit); slot++ {
 			if !used[use{"", name, slot}] {
 				wrong = append(wrong, fmt.Errorf("slot %d of %s has not been used again", slot, name))
@@ -255,7 +242,7 @@ func TestNemesisLockCheckerNeedsEverySlotAndContender(t *testing.T) {
 		}
 	}
 	check := func(records []nemesisRecord) error {
-		return checkLocksUsedSince(records, slices.Repeat([]string{"a#1"}, len(records)), 1, []string{"a#1"}, false)
+		return checkLocksUsedSince(records, slices.Repeat([]string{"a#1"}, len(records)), 1, []string{"a#1"})
 	}
 	natstest.Check(t, check(all))
 	for i, r := range all {

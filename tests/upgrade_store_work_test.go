@@ -23,8 +23,7 @@ import (
 // after ten years.
 const storeJobPeriod = 20 * 365 * 24 * time.Hour
 
-// storeWork has the previous release leave jobs and a consumer group on the server at url. The
-// crossrelease files cannot do that, because they must also compile with releases without pauses.
+// storeWork has the previous release leave jobs and a consumer group on the server at url.
 func storeWork(t *testing.T, url string) {
 	t.Helper()
 	program := natstest.Must(filepath.Abs("testdata/storework/main.go"))(t)

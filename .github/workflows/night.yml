@@ -34,7 +34,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # tests build earlier releases from the history
+          fetch-depth: 0 # tests build the previous release from the history
       - uses: actions/setup-go@v5
         with:
           go-version: "1.26"

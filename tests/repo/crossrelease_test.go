@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// The crossrelease files are compiled into earlier releases, whose internal packages have other
-// paths and contents. Only the slow tests build all releases, so the compiler would tell too late.
+// The crossrelease files are compiled into the previous release, whose internal packages can have
+// other paths and contents. The quick tests do not build it, so the compiler would tell too late.
 func TestCrossReleaseFilesImportNoInternalPackage(t *testing.T) {
 	found := 0
 	for _, f := range goFiles(t) {

@@ -3,6 +3,7 @@ package nodetest
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strconv"
 	"sync"
@@ -19,7 +20,7 @@ import (
 
 // Config returns the configuration of a member of the fabric "t" at url.
 func Config(url string, pid fabric.PID, tune ...func(*fabric.Config)) fabric.Config {
-	cfg := fabric.Config{Cluster: "t", PID: pid, URL: url}
+	cfg := fabric.Config{Cluster: "t", PID: pid, URL: url, Logger: slog.New(slog.DiscardHandler)}
 	for _, f := range tune {
 		f(&cfg)
 	}
