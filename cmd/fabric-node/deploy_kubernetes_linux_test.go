@@ -124,7 +124,7 @@ func TestPodsStartWithoutNATSAndStopSlowly(t *testing.T) {
 	for _, url := range urls {
 		awaitStatusCode(t, url+"/readyz", 200)
 	}
-	checkResponse(t, urls[0]+"/metrics", 200, `natsfabric_lease_seconds{fabric="shop/production"} 15`)
+	checkResponse(t, urls[0]+"/metrics", 200, `natsfabric_lease_seconds{fabric="shop/production"} 5`)
 	worker.prints(`(?s)worker \d started.*worker \d started`)
 	worker.Process.Signal(syscall.SIGTERM)
 	worker.code()

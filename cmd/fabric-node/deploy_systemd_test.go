@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/process"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -65,7 +66,8 @@ func TestCronJobStartsWithinItsPeriod(t *testing.T) {
 	}
 }
 
-// A supervisor leaves the stopping of the user's program to fabric-node, and waits for longer than that takes.
+// A supervisor leaves the stopping of the user's program to fabric-node, and waits for longer than that takes,
+// also if a silent server then delays the release by a lease.
 func TestDeployedStopTimeouts(t *testing.T) {
 	timeout := regexp.MustCompile(`(?:TimeoutStopSec=|terminationGracePeriodSeconds: )(\d+)(min)?`)
 	for _, file := range []string{leadUnit, cronUnit, workerManifest, cronJobManifest} {
@@ -75,7 +77,7 @@ func TestDeployedStopTimeouts(t *testing.T) {
 			t.Fatalf("%s has no stop timeout", file)
 		}
 		got := must(time.ParseDuration(m[1] + map[string]string{"": "s", "min": "m"}[m[2]]))
-		if want := process.DefaultFinishTimeout + 5*time.Second; got < want {
+		if want := process.DefaultFinishTimeout + kv.ReplicatedLease + 5*time.Second; got < want {
 			t.Errorf("%s waits %v for a stop, want at least %v", file, got, want)
 		}
 		if strings.HasSuffix(file, ".service") {

@@ -78,12 +78,8 @@ func (n *troubleFabric) deployed(file, id, instance string, env map[string]strin
 	d := deployment{id: id, instance: instance, program: []string{"sleep", "1000"}, env: map[string]string{
 		"FABRIC_SERVER": "nats://" + n.host, "FABRIC_CLUSTER": "shop", "NATS_USER": "u", "NATS_PASSWORD": "p",
 	}}
-	switch {
-	case file == cronUnit: // it has a longer lease of its own
-	case n.cluster == nil:
+	if n.cluster == nil && file != cronUnit { // a job has a longer lease of its own
 		d.env["FABRIC_TTL"] = troubleLease.String()
-	case file != workerManifest: // the units have it as a comment
-		d.env["FABRIC_TTL"] = "15s"
 	}
 	maps.Copy(d.env, env)
 	return d.command(n.t, file)
