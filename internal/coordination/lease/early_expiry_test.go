@@ -27,7 +27,7 @@ func (s *simServer) expire(key string) {
 	delete(s.bucket.keys, key)
 }
 
-// stripLease makes the claim of a PID look as a process below level 6 writes it.
+// stripLease makes the claim of a PID look like one in an old store, which states no lease.
 func (s *simServer) stripLease(t *testing.T, pid string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

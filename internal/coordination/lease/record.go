@@ -30,7 +30,7 @@ type PIDRecord struct {
 	Since time.Time `json:"since"`
 	// LeaseMS repeats the lease of the holder's session. The session's record has a TTL, so a server
 	// whose clock is ahead can remove it while the lease is valid, but a held claim has none.
-	// Processes below level 6 do not set it.
+	// Claims in old stores lack the field.
 	LeaseMS int64 `json:"lease_ms,omitempty"`
 	// Process identifies the holder's process for other processes on its machine: see awaitExit.
 	Process string `json:"process,omitempty"`

@@ -38,7 +38,7 @@ func renewInterval(lease time.Duration) time.Duration { return lease * 3 / 8 }
 
 // replicatedRenewInterval replaces renewInterval on a replicated bucket, where a hold must outlast
 // the election of a new stream leader. Those who watch a session still assume renewInterval,
-// because its process may be of an earlier release, or may not know of the replicas yet.
+// because its process may not know of the replicas yet.
 //
 // A grace shortens the outage that work survives. The interval makes up for that, unless the lease
 // has time to spare. But a long lease never causes more writes than the default one.
