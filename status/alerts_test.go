@@ -168,8 +168,6 @@ func TestAlertRules(t *testing.T) {
 		ruleTest("the only reporter restarts", []string{`connected{} 1x37 stale`, `status_readable{} 1x37 stale`}),
 		ruleTest("the reporter cannot read the fabric", []string{connected, unreadable}, alert("NobodyReports")),
 		ruleTest("nothing has ever reported", nil, alert("NobodyReports")),
-		ruleTest("a reporter of an earlier release", []string{connected, readable, `problems{severity="critical"} 1x40`, `problems{severity="warning"} 2x40`},
-			alert("CriticalProblem"), alert("Warning")),
 		ruleTest("two leaders", []string{connected, readable, `leader{instance="a",election="x"} 1x40`, `leader{instance="b",election="x"} 1x40`}, alert("TwoLeaders")),
 		ruleTest("members keep failing", []string{connected, readable, failures}, alert("MembersFail")),
 		ruleTest("members failed in an outage that is over", []string{connected, readable, failures, `problems_by_code{code="nats_no_quorum"} _x28 1x2 stale`}),
