@@ -2,6 +2,7 @@ package streamcopy
 
 import (
 	"bytes"
+	"strconv"
 	"strings"
 )
 
@@ -9,16 +10,20 @@ import (
 // server takes its position in a source from these headers, which also identify the source by its
 // creation time. A copy of the source has another identity, so the server would read it again.
 //
-// A source for which isCopied returns false keeps its identity, because it may have been recreated,
-// with new messages from sequence 1. The format is private to nats-server 2.15.
-func WithoutSourceIdentity(header []byte, isCopied func(source string) bool) []byte {
+// The header changes only if isCopied reports that the copy of the source has the message with that
+// sequence. Otherwise the source may use the sequence again, and the stream would skip messages.
+// The format is private to nats-server 2.15.
+func WithoutSourceIdentity(header []byte, isCopied func(source string, seq uint64) bool) []byte {
 	const identityField = 5 // after the stream, the sequence, the filter, the transform and the subject
 
 	_, rest, _ := bytes.Cut(header, []byte("\r\nNats-Stream-Source:"))
 	line, _, _ := bytes.Cut(rest, []byte("\r\n"))
 	value := bytes.TrimSpace(line)
 	fields := strings.Split(string(value), " ")
-	if len(fields) <= identityField || !isCopied(fields[0]) {
+	if len(fields) <= identityField {
+		return header
+	}
+	if seq, err := strconv.ParseUint(fields[1], 10, 64); err != nil || !isCopied(fields[0], seq) {
 		return header
 	}
 	return bytes.Replace(header, value, []byte(strings.Join(fields[:identityField], " ")), 1)

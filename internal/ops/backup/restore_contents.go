@@ -54,6 +54,8 @@ func (r *restore) prepareContents(s *Stream) snapshot {
 	if hasSources {
 		r.Warn("%s", streamcopy.SourcesWarning(s.Name))
 	}
+	// A source is copied after the streams that read it, so it is never behind them.
+	isRestored := func(source string, _ uint64) bool { return r.isRestored(source) }
 	contents.messages = func(visit func(streamcopy.Message) error) error {
 		return r.file.readMessages(s, func(m streamcopy.Message) error {
 			if sum.replaced[m.Seq] {
@@ -61,7 +63,7 @@ func (r *restore) prepareContents(s *Stream) snapshot {
 			}
 			m.Header = withoutIgnoredTTL(s.Config, m)
 			if hasSources {
-				m.Header = streamcopy.WithoutSourceIdentity(m.Header, r.isRestored)
+				m.Header = streamcopy.WithoutSourceIdentity(m.Header, isRestored)
 			}
 			return visit(m)
 		})
