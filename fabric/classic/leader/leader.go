@@ -6,7 +6,7 @@
 // and its constructor. Peers are the pids of all servers:
 //
 //	server, err := Raft.Open(ctx, fabric.Config{
-//		Cluster: "leader", PID: "1", Login: login.Find, Logger: slog.Default(),
+//		Cluster: "leader", PID: "1", Login: login.Find,
 //	}, Raft.Config{Peers: pids})
 //
 // Give each process its own PID. login.Find, of package fabric/login, finds the NATS server and
