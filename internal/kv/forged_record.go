@@ -11,10 +11,12 @@ import "github.com/nats-io/nats.go"
 const (
 	headerExpected = "Nats-Expected-Last-Subject-Sequence"
 	headerStream   = "Nats-Stream"
+	headerLabel    = "Fab-Label"
 )
 
-// setValue sets the value of a record that was stored with the headers h.
+// setValue sets the value and the label of a record that was stored with the headers h.
 func (e *Entry) setValue(h nats.Header, data []byte) {
+	e.Label = h.Get(headerLabel)
 	switch {
 	case h[headerStream] != nil, !isDeleteMarker(h) && h[headerExpected] == nil && h[headerGuard] == nil:
 		e.Value, e.Foreign = []byte{}, true
