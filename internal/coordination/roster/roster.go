@@ -97,6 +97,7 @@ type Roster struct {
 
 	announcements chan *announcement // capacity 64: if it is full, the follower reads the view instead
 	readRequests  wake.Signal        // makes follow read the view
+	olderViewSeen wake.Signal        // makes followRollbacks check the stored view
 
 	mu      sync.Mutex // guards the fields below
 	standby standbyState
@@ -112,6 +113,7 @@ func Start(ctx context.Context, cfg Config) (*Roster, error) {
 	r := &Roster{
 		cfg: cfg, bucket: cfg.Bucket, key: bucketkey.View(cfg.Name), signalKind: "view-" + strings.ReplaceAll(cfg.Name, ".", "-"),
 		cancel: cancel, announcements: make(chan *announcement, 64), readRequests: wake.NewSignal(),
+		olderViewSeen: wake.NewSignal(),
 	}
 	r.view.Store(&View{Key: r.key})
 	unsub, err := cfg.Signals.OnSignal(r.signalKind, r.onAnnouncement)
@@ -125,6 +127,9 @@ func Start(ctx context.Context, cfg Config) (*Roster, error) {
 		r.localRosters().Delete(r)
 	}
 	r.wg.Go(func() { r.follow(ctx) })
+	if cfg.Source == nil {
+		r.wg.Go(func() { r.followRollbacks(ctx) })
+	}
 	if cfg.Source != nil && cfg.Session.Candidate() {
 		r.coordinatorClaim = cfg.Session.Claim(bucketkey.RosterClaim(cfg.Name))
 		exit := cfg.Session.Enter()

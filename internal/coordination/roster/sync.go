@@ -47,6 +47,9 @@ func (r *Roster) sync(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		if v.Epoch != 0 && v.olderThan(was) {
+			r.olderViewSeen.Set()
+		}
 		if v.olderThan(was) || !was.olderThan(v) && !was.filtered {
 			v = was // this one also has the suspects
 		}
