@@ -16,7 +16,7 @@ func TestJoinWithoutCandidateSaysWhy(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		nodeOn(t, s.Link(), "candidate") // only of the fabric
 		var warnings atomic.Int32
-		cfg := Config{Group: "g", Logger: countLogs(&warnings, "--role candidate")}
+		cfg := Config{Group: "g", Mode: Overlap, Logger: countLogs(&warnings, "--role candidate")}
 
 		_, err := Join(within(t, 5*time.Second), nodeOn(t, s.Link(), "a", roleMember), cfg)
 		if err == nil || !strings.Contains(err.Error(), "--role candidate") {

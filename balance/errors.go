@@ -49,7 +49,7 @@ type NameError = names.Error
 // A ConfigError says which field of a Config, or which argument, cannot be used,
 // and why. It wraps [ErrConfig].
 type ConfigError struct {
-	Field  string // "Workers", "Settle", or an argument of Static: "first", "total"
+	Field  string // "Workers", "Settle", or an argument: "first" and "total" of Static, "key" of a Task
 	Reason string
 }
 

@@ -3,6 +3,8 @@ package balance
 import (
 	"context"
 	"errors"
+	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -97,5 +99,41 @@ func TestPassiveNodeWithAMembersPID(t *testing.T) {
 		natstest.Check(t, Restore(within(t, time.Second), command, "g", "a"))
 		natstest.Check(t, Evict(within(t, time.Second), command, "g", "b", nil))
 		checkOwner("after b was evicted", "a")
+	})
+}
+
+// All members stop, and the server comes back with an old copy of its store. Only the observer has
+// seen the later views, so nobody raises the tokens of the next ones.
+func TestObserverFollowsARollback(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		leaveFabric(t, joinGroup(t, s, "first", Config{}).node)
+		old := t.TempDir()
+		s.Stop()
+		natstest.Check(t, os.CopyFS(old, os.DirFS(s.StoreDir())))
+		s.Start()
+
+		node := nodeOn(t, s.Link(), "observer", passive)
+		g := observeFrom(t, node, "g")
+		for i := range 5 {
+			leaveFabric(t, joinGroup(t, s, fmt.Sprint("lost-", i), Config{}).node)
+		}
+		last := joinGroup(t, s, "last", Config{})
+		time.Sleep(time.Second)
+		s.Stop()
+		last.link.Sever()
+		natstest.Check(t, os.RemoveAll(s.StoreDir()))
+		natstest.Check(t, os.CopyFS(s.StoreDir(), os.DirFS(old)))
+		s.Start()
+
+		joinGroup(t, s, "next", Config{})
+		time.Sleep(30 * time.Second)
+
+		if got := g.Members(); len(got) != 1 || got[0].PID != "next" {
+			t.Errorf("the observer sees the group's members %v, want next", got)
+		}
+		if got := node.View().Members; len(got) != 1 || got[0].PID != "next" {
+			t.Errorf("the observer sees the fabric's members %v, want next", got)
+		}
 	})
 }

@@ -36,8 +36,8 @@ func (o *ownership) applyView(v *roster.View) (lost placement.Set) {
 
 	granted := placement.Set(self.Slots)
 	if !placement.Eligible(self) {
-		// The member gains nothing, although a coordinator of an earlier release may have passed on
-		// the partitions of this PID's previous membership.
+		// A member that is passive or not ready may be unable to do any work. So it gains nothing,
+		// whatever the view says.
 		granted = granted.Intersect(o.allowed)
 	}
 	o.epoch = v.Epoch

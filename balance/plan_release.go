@@ -34,7 +34,7 @@ func (p viewPlanner) applyPartialRelease(m *roster.Member) {
 }
 
 // keepFinishing changes target so that each leaving member keeps the partitions that it is
-// finishing. So its work does not overlap with its successor's, even in the default mode.
+// finishing. So its work does not overlap with its successor's, even in the mode Overlap.
 func (p viewPlanner) keepFinishing(next *roster.View, k placement.Kind, target []placement.Set) {
 	kept := map[string]placement.Set{} // by zone
 	for _, m := range next.Members {

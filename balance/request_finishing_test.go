@@ -79,7 +79,7 @@ func (l *leaver) askedToFinish(t *testing.T, s *natstest.Server, f func(ctx cont
 	})
 
 	wg.Go(func() {
-		balance.Run(ctx, l.node, balance.Config{Group: "other"}, func(ctx context.Context, _ *balance.Task) error { return finish(ctx, "Run") })
+		balance.Run(ctx, l.node, balance.Config{Group: "other", Mode: balance.Overlap}, func(ctx context.Context, _ *balance.Task) error { return finish(ctx, "Run") })
 	})
 
 	js := natstest.JetStream(t, s.Connect())

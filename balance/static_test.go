@@ -125,7 +125,7 @@ func TestStaticSetWorkers(t *testing.T) {
 }
 
 func TestConfigDefaults(t *testing.T) {
-	cfg, err := Config{}.withDefaults()
+	cfg, err := Config{Mode: Overlap}.withDefaults()
 	if err != nil || cfg.Workers != 1 || cfg.Settle != DefaultSettle || cfg.Logger == nil {
 		t.Errorf("Config{}.complete() = %+v, %v", cfg, err)
 	}

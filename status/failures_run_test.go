@@ -17,7 +17,7 @@ import (
 
 // runPoller runs the group poll until ctx ends or, if fail is set, until the work has failed.
 func runPoller(ctx context.Context, t *testing.T, node *fabric.Node, fail bool) {
-	err := balance.Run(ctx, node, balance.Config{Group: "poll"}, func(ctx context.Context, _ *balance.Task) error {
+	err := balance.Run(ctx, node, balance.Config{Group: "poll", Mode: balance.Overlap}, func(ctx context.Context, _ *balance.Task) error {
 		if !fail {
 			<-ctx.Done()
 		}
@@ -62,7 +62,7 @@ func TestFailingRunEndsItsProcess(t *testing.T) {
 			c.checkOnlyProblem("before the third failure", "", "")
 			node := join(t, s.Link(), "b")
 			other := natstest.Go(func() error {
-				return balance.Run(t.Context(), node, balance.Config{Group: "other"}, func(ctx context.Context, _ *balance.Task) error {
+				return balance.Run(t.Context(), node, balance.Config{Group: "other", Mode: balance.Overlap}, func(ctx context.Context, _ *balance.Task) error {
 					<-ctx.Done()
 					return nil
 				})
@@ -83,7 +83,7 @@ func TestFailingPartitionIsReported(t *testing.T) {
 		c := newTestFabric(t, s, "a", "b")
 		var failure atomic.Pointer[error] // of partition 1 at b; nil while that runs well
 		run := func(node *fabric.Node) {
-			cfg := balance.Config{Group: "poll", Partitions: 2, Restart: true}
+			cfg := balance.Config{Group: "poll", Mode: balance.Overlap, Partitions: 2, Restart: true}
 			balance.Run(t.Context(), node, cfg, func(ctx context.Context, task *balance.Task) error {
 				for ; ctx.Err() == nil; time.Sleep(time.Second) {
 					if err := failure.Load(); err != nil && task.Index() == 1 && node.PID() == "b" {

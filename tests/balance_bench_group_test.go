@@ -40,7 +40,7 @@ func runVictim(text string) error {
 	if err != nil {
 		return err
 	}
-	if _, err := balance.Join(ctx, n, balance.Config{Group: "g"}); err != nil {
+	if _, err := balance.Join(ctx, n, balance.Config{Group: "g", Mode: balance.Overlap}); err != nil {
 		return err
 	}
 	fmt.Println("in")
@@ -159,7 +159,7 @@ func (bg *benchGroup) joinFabric(i int, system *nats.Conn) (err error) {
 func (bg *benchGroup) joinGroup(i int, rejoin time.Duration) (err error) {
 	ctx, cancel := context.WithTimeout(bg.b.Context(), 2*nodetest.WaitTimeout)
 	defer cancel()
-	bg.group[i], err = balance.Join(ctx, bg.nodes[i], balance.Config{Group: "g", Rejoin: rejoin, OnChange: func(s balance.Share) {
+	bg.group[i], err = balance.Join(ctx, bg.nodes[i], balance.Config{Group: "g", Mode: balance.Overlap, Rejoin: rejoin, OnChange: func(s balance.Share) {
 		bg.calls[i].Add(1)
 		bg.firstIndex[i].Store(int64(s.First))
 		if s.First < 0 { // it lost its lease, or leaves: its total is only what it expects

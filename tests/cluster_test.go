@@ -59,7 +59,7 @@ func newClusterWorkload(t *testing.T, c *natstest.Cluster) *clusterWorkload {
 		})
 		e := natstest.Must(election.New(n, election.Config{Name: "x"}))(t)
 		cr.wg.Go(func() { cr.rotateLeadership(ctx, e) })
-		g := natstest.Must(balance.Join(natstest.Within(t, nodetest.WaitTimeout), n, balance.Config{Group: "g", Workers: 2}))(t)
+		g := natstest.Must(balance.Join(natstest.Within(t, nodetest.WaitTimeout), n, balance.Config{Group: "g", Mode: balance.Overlap, Workers: 2}))(t)
 		cr.wg.Go(func() { cr.watchGroup(ctx, g) })
 	}
 	return cr

@@ -43,7 +43,7 @@ func TestKilledProcessIsSeenAtOnce(t *testing.T) {
 	const lease = 40 * time.Second
 	tune := func(c *fabric.Config) { c.Lease, c.System = lease, systemOf(t, srv) }
 	watch := nodetest.Join(t, srv.ClientURL(), "watch", tune)
-	g := natstest.Must(balance.Join(natstest.Within(t, nodetest.WaitTimeout), watch, balance.Config{Group: "default", Workers: 2}))(t)
+	g := natstest.Must(balance.Join(natstest.Within(t, nodetest.WaitTimeout), watch, balance.Config{Group: "default", Mode: balance.Overlap, Workers: 2}))(t)
 	const victims = 4
 	ps := map[fabric.PID]*process{}
 	for i := range victims {

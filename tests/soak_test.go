@@ -239,7 +239,7 @@ func (w *soakWorkload) joinAndLeave(left chan<- time.Duration) {
 				break
 			}
 		}
-		g, err := balance.Join(w.ctx, n, balance.Config{Group: "g"})
+		g, err := balance.Join(w.ctx, n, balance.Config{Group: "g", Mode: balance.Overlap})
 		if err == nil {
 			err = g.Leave(w.ctx)
 		}

@@ -100,7 +100,7 @@ func newLinkedFabric(t *testing.T, link serverLink, coordinatorSide int) *linked
 	f.victim = f.join("victim", coordinatorSide)
 
 	// Only members of a group poll the coordinator.
-	natstest.Must(balance.Join(t.Context(), f.remote, balance.Config{Group: "work"}))(t)
+	natstest.Must(balance.Join(t.Context(), f.remote, balance.Config{Group: "work", Mode: balance.Overlap}))(t)
 	for n := range f.paths {
 		if n.Context().Err() == nil {
 			nodetest.AwaitView(t, n, nodetest.HasMembers(4))

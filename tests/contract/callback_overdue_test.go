@@ -96,7 +96,7 @@ func (c *callbackCell) checkOutageIsNoHang() {
 func TestOverdueWork(t *testing.T) {
 	natstest.Gate(t)
 	joinGroup := func(ctx context.Context, node *fabric.Node, cfg balance.Config) {
-		cfg.Group = "work"
+		cfg.Group, cfg.Mode = "work", balance.Overlap
 		if g, err := balance.Join(ctx, node, cfg); err == nil {
 			g.Leave(ctx)
 		}

@@ -375,7 +375,7 @@ var restartRows = []struct {
 	})},
 	{name: "lock.Locker.Do", create: takingTurns(runDo)},
 
-	{name: "balance.Join", create: restartMember(balance.Config{})},
+	{name: "balance.Join", create: restartMember(balance.Config{Mode: balance.Overlap})},
 	{name: "balance.Join strict", create: restartMember(balance.Config{Mode: balance.StrictIndex})},
 	{name: "balance.Join with partitions", create: restartMember(balance.Config{Mode: balance.StrictIndex, Partitions: 8})},
 	{name: "balance.Join with Rejoin", create: restartMember(balance.Config{Mode: balance.StrictIndex, Partitions: 8, Rejoin: time.Minute})},

@@ -64,7 +64,7 @@ func (a *actor) newMember() (*member, balance.Config) {
 	m.owner = "the group"
 	cfg := balance.Config{
 		Group: groupName, Mode: r.groupMode, Layout: r.groupLayout, Partitions: r.groupPartitions, Rejoin: r.groupRejoin,
-		Workers: a.groupWorkers, MoveBudget: r.groupMoveBudget, Probation: time.Second,
+		Workers: a.groupWorkers, MoveBudget: r.groupMoveBudget, Probation: time.Second, SharedKeys: true,
 		OnAssign: m.onAssign, OnRevoke: m.onRevoke, OnChange: m.onChange,
 	}
 	if !a.patient {

@@ -90,7 +90,7 @@ func plantedBugs() map[string]plantedBug {
 			natstest.Must(a.newLocker("lock0"))(a.run.t).TryAcquire(a.ctx, "lock0")
 		}, "no progress of locks"},
 		"member that never leaves": {func(a *actor) {
-			balance.Join(a.ctx, a.node, balance.Config{Group: groupName})
+			balance.Join(a.ctx, a.node, balance.Config{Group: groupName, Mode: balance.Overlap})
 		}, "no progress of groups"},
 		"observer that never leaves": {func(a *actor) {
 			balance.Observe(a.ctx, a.node, balance.Config{Group: groupName})

@@ -327,7 +327,7 @@ func TestMemberRecordForAnother(t *testing.T) {
 		c1, m1, evil := r.Join("c1"), r.Join("m1"), r.Join("mallory")
 		nodetest.AwaitView(t, c1, nodetest.HasMembers(3))
 		ctx := natstest.Within(t, nodetest.WaitTimeout)
-		g := natstest.Must(balance.Join(ctx, c1, balance.Config{Group: "crawl", Workers: 2}))(t)
+		g := natstest.Must(balance.Join(ctx, c1, balance.Config{Group: "crawl", Mode: balance.Overlap, Workers: 2}))(t)
 		mallory := newAttacker(r, "mallory")
 		writeMemberRecord := func(pid fabric.PID, inc uint64, workers int) {
 			m := nats.NewMsg("$KV.fab_t_production.g.crawl.mallory")

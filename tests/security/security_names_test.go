@@ -62,7 +62,7 @@ func TestNames(t *testing.T) {
 		"request":  func(name string) error { _, err := n.Request(ctx, fabric.PID(name), nil); return absent(err) },
 		"election": func(name string) error { _, err := election.New(n, election.Config{Name: name}); return err },
 		"group": func(name string) error {
-			g, err := balance.Join(ctx, n, balance.Config{Group: name})
+			g, err := balance.Join(ctx, n, balance.Config{Group: name, Mode: balance.Overlap})
 			if err == nil {
 				err = g.Leave(ctx)
 			}

@@ -98,7 +98,7 @@ func (s *system) createObjects() {
 	natstest.Must(locker.Acquire(ctx, "door"))(t)
 	leaders := natstest.Must(election.New(s.worker, election.Config{Name: "leaders"}))(t)
 	natstest.Must(leaders.Campaign(ctx))(t)
-	natstest.Must(balance.Join(ctx, s.worker, balance.Config{Group: "pool"}))(t)
+	natstest.Must(balance.Join(ctx, s.worker, balance.Config{Group: "pool", Mode: balance.Overlap}))(t)
 	natstest.Check(t, createGroup(ctx, s.worker, groupConfig("billing")))
 }
 

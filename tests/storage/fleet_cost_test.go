@@ -127,7 +127,7 @@ func (f *countedFleet) add(count int) {
 			_ = nodetest.BillingElection(n).Lead(ctx, func(ctx context.Context, _ *election.Term) error { return countWhileRunning(ctx, &f.leaders) })
 		})
 		wg.Go(func() {
-			group := balance.Config{Group: "g", Partitions: fleetPartitions, MoveBudget: -1}
+			group := balance.Config{Group: "g", Mode: balance.Overlap, Partitions: fleetPartitions, MoveBudget: -1}
 			_ = balance.Run(ctx, n, group, func(ctx context.Context, _ *balance.Task) error { return countWhileRunning(ctx, &f.tasks) })
 		})
 		return nil

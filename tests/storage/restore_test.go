@@ -49,8 +49,8 @@ func TestRestoreAfterAnEmptyStart(t *testing.T) {
 		runNightly()
 		natstest.Must(nightly.PauseJob(soon(), 6*time.Hour, "maintenance"))(t)
 		natstest.Check(t, b.SendMsg(soon(), &fabric.Message{To: "absent", Data: []byte("hello"), Mode: fabric.Durable}))
-		crawl := natstest.Must(balance.Join(soon(), b, balance.Config{Group: "crawl", Workers: 2}))(t)
-		natstest.Must(balance.Join(soon(), a, balance.Config{Group: "crawl", Workers: 2}))(t)
+		crawl := natstest.Must(balance.Join(soon(), b, balance.Config{Group: "crawl", Mode: balance.Overlap, Workers: 2}))(t)
+		natstest.Must(balance.Join(soon(), a, balance.Config{Group: "crawl", Mode: balance.Overlap, Workers: 2}))(t)
 		natstest.Check(t, balance.Evict(soon(), a, "crawl", "b", nil))
 
 		// It also has the position of a consumer group.

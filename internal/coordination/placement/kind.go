@@ -6,12 +6,12 @@ import (
 	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 )
 
-// A Mode has the values of balance.Mode, which documents them.
+// A Mode is one of those that balance.Mode documents. The strict ones have the same values there.
 type Mode int
 
 // The modes.
 const (
-	Default Mode = iota
+	Overlap Mode = iota
 	StrictIndex
 	StrictEpoch
 )
@@ -55,7 +55,7 @@ func ParseKind(s string) Kind {
 
 // Kinds lists all valid kinds.
 var Kinds = func() (all []Kind) {
-	for _, mode := range []Mode{Default, StrictIndex, StrictEpoch} {
+	for _, mode := range []Mode{Overlap, StrictIndex, StrictEpoch} {
 		all = append(all, Kind{Mode: mode}, Kind{Sticky: true, Mode: mode}, Kind{Partitioned: true, Mode: mode}, Kind{Partitioned: true, PerZone: true, Mode: mode})
 	}
 	return all
@@ -65,7 +65,7 @@ var Kinds = func() (all []Kind) {
 // the order of the members.
 func (k Kind) ListsIndices() bool { return k.Sticky || !k.Partitioned && k.Strict() }
 
-func (k Kind) Strict() bool { return k.Mode != Default }
+func (k Kind) Strict() bool { return k.Mode != Overlap }
 
 // Zone returns the zone in which m's indices or partitions are unique. Two members in
 // different zones may have the same ones.
