@@ -139,7 +139,7 @@ func (r *Roster) applyAnnouncement(a *announcement) bool {
 		return true
 	case a.Token < v.Token, a.Token == v.Token && a.Epoch < v.Epoch:
 		r.olderViewSeen.Set() // it is most likely late, but the bucket may have been rolled back
-		return true // this announcement is old
+		return true           // this announcement is old
 	case a.After != v.Token, a.Prev != v.Epoch, a.Prev == a.Epoch:
 		return false // an announcement was missed, or the bucket is new
 	}
