@@ -1,0 +1,190 @@
+package valuestore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nuid"
+
+	"github.com/natsfabric/natsfabric/internal/base/pause"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/valuerecord"
+	"github.com/natsfabric/natsfabric/internal/errdefs"
+	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
+)
+
+const (
+	// MaxShortValue is the largest value that never needs pages, even with the longest names.
+	MaxShortValue = 1800
+	// markerTTL is the shortest TTL that the server allows, and expiryTimeout is how long it
+	// may take to remove a marker.
+	markerTTL     = time.Second
+	expiryTimeout = 3 * markerTTL
+	// searchTTL is how long a search for deleted keys is trusted. A crash of the server can bring
+	// back records that it has not seen.
+	searchTTL = time.Minute
+)
+
+// A Room keeps the writes of one set within the limits, and frees its deleted keys when it is full.
+type Room struct {
+	store   *Store
+	session *lease.Session
+	growth  chan struct{} // that of nodeState
+	freeing atomic.Bool   // the markers of a sweep are being written, or have not expired yet
+
+	// The set had no deleted key up to revision searchedRev. growth guards both fields.
+	searchedRev uint64
+	searchedAt  time.Time
+}
+
+// A Need describes a write.
+type Need struct {
+	NewKey        bool // the key has no record
+	OldSize, Size int  // of the value
+}
+
+func (n Need) grows() bool { return n.NewKey || n.Size > n.OldSize }
+
+// Acquire returns when there is room for a write, after which the caller must call release. A node
+// makes one write at a time that needs room, so that the limits hold in a burst. If the error does
+// not wrap [ErrFull], a retry may succeed.
+func (m *Room) Acquire(ctx context.Context, need Need) (release func(), err error) {
+	if !need.grows() && need.Size <= MaxShortValue {
+		return func() {}, nil
+	}
+
+	select {
+	case m.growth <- struct{}{}:
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	release = func() { <-m.growth }
+
+	err = m.check(ctx, need)
+	if errors.Is(err, ErrFull) {
+		if err = m.freeDeleted(ctx); err == nil { // markers may have expired meanwhile
+			err = m.check(ctx, need)
+		}
+	}
+	if err != nil {
+		release()
+		return nil, err
+	}
+	return release, nil
+}
+
+func (m *Room) check(ctx context.Context, need Need) error {
+	use, err := m.store.Values.Usage(ctx, bucketkey.SharedValue(m.store.Name, "*"))
+	if err != nil {
+		return err
+	}
+
+	const advice = "delete values, or raise the limit of the bucket or the account if it has one"
+	switch limits := valuerecord.LimitsOf(use.Capacity); {
+	case need.NewKey && use.Keys >= valuerecord.MaxKeys:
+		return fmt.Errorf("%w: the set has %d keys; delete some, or use several sets", ErrFull, use.Keys)
+	case need.grows() && use.Bytes >= limits.Grow, use.Bytes >= limits.Replace:
+		return fmt.Errorf("%w: the bucket holds %d bytes, and the rest is kept for leases; %s", ErrFull, use.Bytes, advice)
+	case int64(need.Size) > limits.Value:
+		return fmt.Errorf("%w: %w: the bucket allows values of %d bytes; raise its limit", ErrFull, errdefs.ErrTooLarge, limits.Value)
+	}
+	return nil
+}
+
+// freeDeleted returns nil if the set has no deleted keys, and errFreeing if they will expire soon.
+func (m *Room) freeDeleted(ctx context.Context) error {
+	if m.freeing.Load() {
+		return errFreeing
+	}
+
+	// A set that stays full must not be read whole for each refused write.
+	for time.Since(m.searchedAt) < searchTTL {
+		e, found, err := m.store.Bucket.Next(ctx, bucketkey.SharedValue(m.store.Name, "*"), m.searchedRev+1)
+		if err != nil || !found {
+			return err
+		}
+		if r, err := valuerecord.Parse(e); err == nil && !r.Exists {
+			break
+		}
+		m.searchedRev = e.Rev
+	}
+	m.searchedAt = time.Time{}
+	return m.sweep(ctx)
+}
+
+// sweep is freeDeleted by reading the whole set. It stores a [valuerecord.Freed] that covers the
+// deleted keys, and only then lets their tombstones expire.
+func (m *Room) sweep(ctx context.Context) error {
+	s := m.store
+	if err := s.Values.ConfirmLeader(ctx); err != nil {
+		return err
+	}
+	stored, err := s.Bucket.Get(ctx, bucketkey.FreedValues(s.Name))
+	if err != nil {
+		return err
+	}
+	freed, err := valuerecord.ParseFreed(stored)
+	if err != nil {
+		return err
+	}
+	keys, horizon, err := s.Values.Keys(ctx, bucketkey.ValueSet(s.Name))
+	if err != nil {
+		return err
+	}
+	if horizon < stored.Rev {
+		return errors.New("the list of keys is stale")
+	}
+	entries, err := s.Bucket.GetAll(ctx, slices.DeleteFunc(keys, func(key string) bool { return key == stored.Key }))
+	if err != nil {
+		return err
+	}
+
+	next, deleted := freed.Next(entries, horizon, nuid.Next())
+	if len(deleted) == 0 {
+		m.searchedRev, m.searchedAt = horizon, time.Now()
+		return nil
+	}
+	deleted = slices.DeleteFunc(deleted, func(e kv.Entry) bool { return e.Value == nil && s.Bucket.Age(e) < expiryTimeout })
+	if len(deleted) > 0 { // otherwise the markers of another node are about to expire
+		if err := m.storeFreed(ctx, stored, next); err != nil {
+			return err
+		}
+	}
+
+	m.freeing.Store(true)
+	m.session.Go(func(ctx context.Context) { m.expire(ctx, deleted) })
+	return errFreeing
+}
+
+// storeFreed replaces old by next. The record can be long, and the bucket is nearly full, so a key
+// that expires lets only one node at a time try.
+func (m *Room) storeFreed(ctx context.Context, old kv.Entry, next *valuerecord.Freed) error {
+	turn := valuerecord.Record{Key: bucketkey.ValueSweep(m.store.Name), PID: m.session.PID()}
+	_, err := m.store.Bucket.Put(ctx, kv.Write{Key: turn.Key, Value: turn.Encode(), TTL: expiryTimeout})
+	if err == nil {
+		_, err = m.store.Values.Replace(ctx, old, next.Encode())
+	} else if errors.Is(err, kv.ErrRefused) {
+		m.freeing.Store(true)
+		m.session.Go(func(ctx context.Context) { m.expire(ctx, nil) })
+	}
+	return err
+}
+
+// expire replaces each tombstone by a marker with a TTL, unless its key has been written again.
+// What it leaves after an error is freed by the next sweep.
+func (m *Room) expire(ctx context.Context, deleted []kv.Entry) {
+	defer m.freeing.Store(false)
+	_ = kv.Each(ctx, len(deleted), func(ctx context.Context, i int) error {
+		_, err := m.store.Bucket.Put(ctx, kv.Write{Key: deleted[i].Key, GuardRev: deleted[i].Rev, Absent: true, TTL: markerTTL})
+		if errors.Is(err, kv.ErrRefused) || errors.Is(err, kv.ErrBusy) {
+			return nil
+		}
+		return err
+	})
+	pause.For(ctx, 2*markerTTL)
+}

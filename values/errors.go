@@ -1,0 +1,31 @@
+package values
+
+import (
+	"errors"
+
+	"github.com/natsfabric/natsfabric/internal/coordination/valuestore"
+)
+
+// Errors that callers branch on with errors.Is.
+var (
+	// ErrNotFound means that the key does not exist.
+	ErrNotFound = errors.New("values: no such key")
+	// ErrConflict means that the key does not have the expected revision. Read it again.
+	ErrConflict = errors.New("values: the key has another revision")
+	// ErrFenced means that the token of [Set.Fenced] may not use the key. Stop the work that it
+	// belongs to.
+	ErrFenced = errors.New("values: fenced")
+	// ErrStale means that [Set.Cached] cannot know whether its result is current.
+	ErrStale = errors.New("values: the copy may be out of date; check the connection to NATS")
+	// ErrFull means that a write needs more room than values may take. It was not applied.
+	ErrFull = valuestore.ErrFull
+)
+
+// A refusal is an error that follows from the record with revision rev, and so counts only if the
+// read of that record was current.
+type refusal struct {
+	err error
+	rev uint64
+}
+
+func (r *refusal) Error() string { return r.err.Error() }
