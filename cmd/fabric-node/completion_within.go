@@ -8,6 +8,7 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/group"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/leader"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/value"
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/status"
@@ -18,6 +19,14 @@ var secondArgumentListers = map[string]func(name string) lister{
 	"election transfer": listCandidates,
 	"group drain":       listGroupMembers, "group undrain": listGroupMembers,
 	"consumer skip": listStuckMessages, "consumer retry": listRetriableMessages,
+	"value get": listValueKeys, "value set": listValueKeys, "value delete": listValueKeys,
+	"value list": listValueKeys, "value watch": listValueKeys,
+}
+
+func listValueKeys(set string) lister {
+	return inFabric(func(ctx context.Context, _ *cli.App, node *fabric.Node) ([]string, error) {
+		return value.KeyNames(ctx, node, set)
+	})
 }
 
 func listCandidates(election string) lister {

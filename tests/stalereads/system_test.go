@@ -18,6 +18,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/memcluster"
 	"github.com/natsfabric/natsfabric/lock"
+	"github.com/natsfabric/natsfabric/values"
 )
 
 const (
@@ -100,6 +101,11 @@ func (s *system) createObjects() {
 	natstest.Must(leaders.Campaign(ctx))(t)
 	natstest.Must(balance.Join(ctx, s.worker, balance.Config{Group: "pool", Mode: balance.Overlap}))(t)
 	natstest.Check(t, createGroup(ctx, s.worker, groupConfig("billing")))
+	natstest.Must(s.flags(s.worker).Put(ctx, "checkout", nil))(t)
+}
+
+func (s *system) flags(node *fabric.Node) *values.Set {
+	return natstest.Must(values.New(node, values.Config{Name: "flags"}))(s.t)
 }
 
 // subjectIn returns the subject of a message for an absent process, in the given stream.

@@ -24,6 +24,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/ops/backup"
 	"github.com/natsfabric/natsfabric/lock"
 	"github.com/natsfabric/natsfabric/status"
+	"github.com/natsfabric/natsfabric/values"
 )
 
 // callTimeout is longer than the wait for late followers, and than the retry of a lost request.
@@ -44,6 +45,17 @@ var calls = map[string]func(context.Context, *system) (current bool, err error){
 	"lock.List": func(ctx context.Context, s *system) (bool, error) {
 		list, err := lock.List(ctx, s.observer, 10)
 		return len(list.Locks) == 1, err
+	},
+	"values.Set.Get": func(ctx context.Context, s *system) (bool, error) {
+		_, err := s.flags(s.observer).Get(ctx, "checkout")
+		if errors.Is(err, values.ErrNotFound) {
+			return false, nil
+		}
+		return true, err
+	},
+	"values.Set.List": func(ctx context.Context, s *system) (bool, error) {
+		entries, err := s.flags(s.observer).List(ctx, "")
+		return len(entries) == 1, err
 	},
 	"balance.CheckDelete": func(ctx context.Context, s *system) (bool, error) {
 		err := balance.CheckDelete(ctx, s.observer, "pool")

@@ -1,0 +1,96 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/nats-io/nats-server/v2/server"
+
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/values"
+)
+
+// valueCommand returns a function that builds the command lines of value for a server.
+func valueCommand(url string) func(args ...string) []string {
+	return func(args ...string) []string { return append([]string{"value", "-s", url, "-k", "shop"}, args...) }
+}
+
+func TestValueVerbs(t *testing.T) {
+	t.Parallel()
+	url := natsServer(t, &server.Options{JetStream: true})
+	value := valueCommand(url)
+	expect(t, exit.NotFound, value("delete", "flags", "checkout")...)
+	if got := streamNames(t, url); got != "" {
+		t.Errorf("a deletion has created the streams %s, want none", got)
+	}
+
+	var stored struct{ Revision uint64 }
+	natstest.Check(t, json.Unmarshal([]byte(expect(t, exit.OK, value("set", "flags", "checkout", "on", "-o", "json")...).out), &stored))
+	if got := expect(t, exit.OK, value("get", "flags", "checkout")...).out; got != "on" {
+		t.Errorf("get prints %q, want on", got)
+	}
+	expect(t, exit.NotFound, value("get", "flags", "other")...).stderr("value list")
+
+	watched, stop := follow(t, value("watch", "flags", "-o", "ndjson")...)
+	defer stop()
+	until(t, fmt.Sprintf(`{"key":"checkout","value":"on","revision":%d}`, stored.Revision), watched.String)
+
+	var out output
+	if code := run(t.Context(), value("set", "flags", "binary", "-"), strings.NewReader("\xff\n"), &out, &out); code != exit.OK {
+		t.Errorf("set from stdin: exit code %d, want 0: %s", code, &out)
+	}
+	until(t, regexp.QuoteMeta(`"value_base64":"/wo="`), watched.String)
+	expect(t, exit.OK, value("list", "flags", "ch")...).stdout(`"on"`).nowhere("binary")
+	expect(t, exit.OK, value("list", "-o", "ndjson")...).stdout(`{"sets":[{"name":"flags","keys":2,"bytes":4}]}`)
+	expect(t, exit.OK, append([]string{"__complete"}, value("get", "")...)...).stdout("flags\n")
+	expect(t, exit.OK, append([]string{"__complete"}, value("get", "flags", "c")...)...).stdout("checkout\n")
+
+	expect(t, exit.Failed, value("set", "flags", "checkout", "off", "--if-revision", "0")...)
+	expect(t, exit.Failed, value("delete", "flags", "checkout", "--if-revision", "1")...)
+	expect(t, exit.OK, value("delete", "flags", "checkout", "--if-revision", fmt.Sprint(stored.Revision), "--fence", "8")...)
+	until(t, `{"key":"checkout","deleted":true}`, watched.String)
+	expect(t, exit.Failed, value("set", "flags", "checkout", "late", "--fence", "7")...).stderr("fenced")
+
+	for _, args := range [][]string{
+		{"get", "a.b", "k"}, {"get", "flags", "a*"}, {"watch", "flags", "a*"}, {"set", "flags", "k", strings.Repeat("x", values.MaxSize+1)},
+	} {
+		expect(t, exit.Usage, value(args...)...)
+	}
+}
+
+func TestValueNamesTheMissingPermission(t *testing.T) {
+	natstest.Medium(t)
+	t.Parallel()
+	value := valueCommand(serverFor(t, "shared", "root=admin", "w=member", "--write-values", "w=flags"))
+	as := func(pid string, args ...string) []string {
+		return append(value(args...), "-i", pid, "--user", pid, "--password", "p")
+	}
+	expect(t, exit.OK, as("root", "set", "plans", "k", "1")...)
+
+	expect(t, exit.OK, as("w", "set", "flags", "k", "1", "--role", "member")...)
+	expect(t, exit.Connect, as("w", "set", "plans", "k", "2", "--role", "member")...).stderr("u.plans.k", "--write-values plans")
+}
+
+func TestDoctorWarnsBeforeValuesAreFull(t *testing.T) {
+	natstest.Medium(t)
+	t.Parallel()
+	url := natsServer(t, &server.Options{JetStream: true})
+	node := joinShop(t, url, "a", func(c *fabric.Config) { c.BucketBytes = 1 << 20 })
+	set := natstest.Must(values.New(node, values.Config{Name: "flags"}))(t)
+	const fix = "delete values, or raise the limit"
+
+	for i := range 105 {
+		natstest.Must(set.Put(t.Context(), fmt.Sprint(i), make([]byte, 3000)))(t)
+		if i == 0 || i == 104 {
+			_, out, _ := runCLI(t, "doctor", "-s", url, "-k", "shop")
+			if got, want := strings.Contains(out, fix), i > 0; got != want || !strings.Contains(out, "values can grow") {
+				t.Errorf("with %d values doctor warns: %v, want %v:\n%s", i+1, got, want, out)
+			}
+		}
+	}
+}
