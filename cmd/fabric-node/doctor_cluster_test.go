@@ -62,7 +62,7 @@ func TestDoctorNamesABrokenLink(t *testing.T) {
 		{"c", toC.Addr(), []string{toA.Addr(), listen[1], listen[2]}},
 	} {
 		srv := natstest.Must(embedded.Start(t.Context(), embedded.Config{
-			Name: member.name, Listen: listen[i], Routes: member.routes, Credentials: credentials,
+			Name: member.name, Listen: listen[i], Routes: member.routes, Credentials: credentials, StoreDir: embedded.Temporary,
 			Options: func(o *server.Options) { o.Cluster.Advertise = member.advertised },
 		}))(t)
 		t.Cleanup(func() { srv.Shutdown(t.Context()) })

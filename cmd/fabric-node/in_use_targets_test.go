@@ -214,7 +214,7 @@ func useBalanceGroup(d *deletionTarget) (check func()) {
 	node := d.join(d.userConfig())
 	var current atomic.Value
 	d.background(func(ctx context.Context) {
-		balance.Run(ctx, node, balance.Config{Group: d.name, Mode: balance.StrictIndex}, func(ctx context.Context, task *balance.Task) error {
+		balance.Run(ctx, node, balance.Config{Group: d.name, Mode: balance.StrictIndex, SharedKeys: true}, func(ctx context.Context, task *balance.Task) error {
 			current.Store(task)
 			<-ctx.Done()
 			return ctx.Err()

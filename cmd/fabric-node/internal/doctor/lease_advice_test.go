@@ -27,8 +27,8 @@ func TestLeaseAdvice(t *testing.T) {
 			t.Parallel()
 			url := natstest.StartSetup(t, c.servers, natstest.Setup{Config: c.config}).URLs()[0]
 			unused := examineBehind(t, url)
-			if unused.has("lease", healthy, "lease of 15s") != c.want || unused.has("lease", healthy, "fabric edit") {
-				t.Errorf("without a fabric: found %v, want advice that edits no fabric: %t", unused, c.want)
+			if unused.has("lease", healthy, "") {
+				t.Errorf("without a fabric: found %v, want no advice, because an unset lease fits the servers", unused)
 			}
 			if unused.has("sync", healthy, "sync_interval") != c.wantSync {
 				t.Errorf("without a fabric: found %v, want advice on syncing: %t", unused, c.wantSync)
@@ -42,7 +42,7 @@ func TestLeaseAdvice(t *testing.T) {
 				t.Errorf("found %v, want no advice while all leases are long", got)
 			}
 
-			joinExamined(t, fabric.Config{URL: url, PID: "short"})
+			joinExamined(t, fabric.Config{URL: url, PID: "short", Lease: fabric.DefaultLease})
 			if got := examineBehind(t, url); got.has("lease", healthy, "lease of 15s") != c.want {
 				t.Errorf("found %v, want advice: %t", got, c.want)
 			}
