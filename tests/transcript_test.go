@@ -80,8 +80,9 @@ func openShellSession(t *testing.T) *shellSession {
 	server := filepath.Join(bin, "real-nats-server")
 	run(t, "go", "build", "-o", server, "github.com/nats-io/nats-server/v2")
 	run(t, "go", "build", "-o", filepath.Join(bin, "nats"), "./tests/testdata/nats")
+	store := filepath.Join(s.dir, ".local", "state", "natsfabric", "server") // the default without --addr
 	for name, script := range map[string]string{
-		"fabric-node": fmt.Sprintf("[ \"$1\" = server ] && set -- \"$@\" --addr 127.0.0.1:%s\nexec %s \"$@\"", s.port, fabricNode(t)),
+		"fabric-node": fmt.Sprintf("[ \"$1\" = server ] && set -- \"$@\" --addr 127.0.0.1:%s --store %q\nexec %s \"$@\"", s.port, store, fabricNode(t)),
 		"nats-server": fmt.Sprintf("exec %s -a 127.0.0.1 -p %s -sd %s -l /dev/null \"$@\"", server, s.port, t.TempDir()),
 	} {
 		natstest.Check(t, os.WriteFile(filepath.Join(bin, name), []byte("#!/bin/sh\n"+script+"\n"), 0o700))

@@ -30,7 +30,7 @@ var (
 // linking the server.
 var (
 	ErrServerConfig = errors.New("embedded: invalid configuration")
-	ErrUnprotected  = errors.New("embedded: address beyond loopback without credentials and TLS")
+	ErrUnprotected  = errors.New("embedded: the server would be unprotected")
 	ErrStore        = errors.New("embedded: store directory not usable")
 	ErrStoreInUse   = errors.New("embedded: store directory in use by another server")
 	ErrStoreMode    = errors.New("embedded: store of another kind of server")
