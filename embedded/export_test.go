@@ -110,3 +110,6 @@ func AccountOf(s *Server, name string) string {
 	}
 	return ""
 }
+
+// StorageLimit returns the limit that the running nats-server has for its streams.
+func StorageLimit(s *Server) int64 { return s.current().srv.JetStreamConfig().MaxStore }

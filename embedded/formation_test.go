@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -77,4 +78,32 @@ func TestAwaitClusterWaitsForHubsJetStream(t *testing.T) {
 	if _, err := js.CreateKeyValue(testContext(t), jetstream.KeyValueConfig{Bucket: "B"}); err != nil {
 		t.Errorf("after AwaitCluster, the hub's JetStream is not reachable: %v", err)
 	}
+}
+
+func TestAwaitClusterWaitsForTheVoters(t *testing.T) {
+	natstest.Medium(t)
+	t.Parallel()
+	cfgs := memberConfigs(t)
+	srvs := startAll(t, cfgs)
+	metaDir := func(i int) string { return filepath.Join(cfgs[i].StoreDir, "jetstream", "$SYS", "_js_", "_meta_") }
+	for i := range cfgs {
+		if got := natstest.Must(embedded.ReadPeerList(metaDir(i)))(t); len(got) != len(cfgs) {
+			t.Errorf("%s knows the voters %q, want all three", cfgs[i].Name, got)
+		}
+	}
+
+	// The real gap between the election and the last voter is too short to meet, so this puts the
+	// list back to what it was then: the cluster's size, and two voters.
+	own, _ := embedded.PeerIDs(srvs[0])
+	peer, _ := embedded.PeerIDs(srvs[1])
+	path := filepath.Join(metaDir(0), "peers.idx")
+	complete := natstest.Must(os.ReadFile(path))(t)
+	natstest.Check(t, os.WriteFile(path, []byte("\x03\x00\x00\x00\x02\x00\x00\x00"+own+peer), 0o600))
+	err := srvs[0].AwaitCluster(natstest.Within(t, 200*time.Millisecond))
+	if !errors.Is(err, embedded.ErrNotFormed) || !strings.Contains(err.Error(), "voters") {
+		t.Errorf("AwaitCluster with two voters = %v, want ErrNotFormed that names the voters", err)
+	}
+
+	natstest.Check(t, os.WriteFile(path, complete, 0o600))
+	awaitCluster(t, srvs[0])
 }

@@ -15,7 +15,7 @@ const (
 	// heartbeatAccount carries only heartbeats. nats-server assigns an account to a route
 	// of its pool by a hash of the name, and this name gets another route than the clients' account
 	// does. TestLargeMessagesStartNoElection pins that. The option for a dedicated route is of no
-	// use, because the servers of earlier releases would refuse that route.
+	// use, because servers with and without it refuse each other, as in a rolling restart.
 	heartbeatAccount = "natsfabric"
 	heartbeatUser    = "natsfabric-heartbeat" // accepted only in this process
 	heartbeatSubject = "heartbeat"

@@ -57,15 +57,20 @@ func (s *Server) countVoters(i *instance) (n int, known bool) {
 	if i.srv.Healthz(&server.HealthzOptions{JSMetaOnly: true}).Status != "ok" {
 		return 0, false
 	}
-	stored, err := inspectStore(s.store.dir)
-	if err != nil {
-		return 0, false
-	}
-	voters, err := readPeerList(stored.metaGroupDirFor(s.opts))
+	voters, err := s.readVoters()
 	if err != nil {
 		return 0, false
 	}
 	return len(voters), slices.Contains(voters, peerID(i.srv.Name()))
+}
+
+// readVoters returns the IDs of the cluster's voters, as far as this member knows them.
+func (s *Server) readVoters() ([]string, error) {
+	stored, err := inspectStore(s.store.dir)
+	if err != nil {
+		return nil, err
+	}
+	return readPeerList(stored.metaGroupDirFor(s.opts))
 }
 
 // close stops the check and waits for its goroutine. It does nothing if c is nil.

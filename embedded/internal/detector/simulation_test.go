@@ -45,7 +45,7 @@ type simServer struct {
 	routes   [][routesPerPeer]simRoute // by sender
 
 	distance   time.Duration // the round trip of a link is the greater distance of its ends
-	heartbeats bool          // false for a server of an earlier release
+	heartbeats bool          // false for a server without early elections
 }
 
 // A simRoute is the receiving end of a route. Like nats-server, it counts only complete messages.
