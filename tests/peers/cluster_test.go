@@ -51,6 +51,8 @@ func embeddedMemberRole(ctx context.Context, args []string) (url string, err err
 	srv, err := embedded.Start(ctx, embedded.Config{
 		StoreDir: args[0], Name: args[1], Listen: args[2], Routes: strings.Split(strings.ReplaceAll(args[3], "nats://", ""), ","),
 		Credentials: filepath.Join(filepath.Dir(args[0]), "credentials.json"),
+		// The holder that is lost with its server lists only that one.
+		Options: func(o *server.Options) { o.Cluster.NoAdvertise = true },
 	})
 	if err != nil {
 		return "", err

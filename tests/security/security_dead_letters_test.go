@@ -55,8 +55,8 @@ func TestAdminManagesDeadLetters(t *testing.T) {
 	})
 }
 
-// An admin with the permissions of release 0.3.0 still reads large dead letters, and learns why a retry fails.
-func TestOlderAdminReadsDeadLetters(t *testing.T) {
+// An admin that may create no consumer still reads large dead letters, and learns why a retry fails.
+func TestRestrictedAdminReadsDeadLetters(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
 	s := natstest.Start(t, func(o *server.Options) {

@@ -193,7 +193,7 @@ func checkElection(t *testing.T, candidate, member, observer *fabric.Node) {
 			t.Errorf("Leader as %s sees it = %v, %v, want %s", n.PID(), l, err, candidate.PID())
 		}
 	}
-	long := strings.Repeat("7", 30_000) // it takes pages, from level 2 on
+	long := strings.Repeat("7", 30_000) // it takes pages
 	natstest.Check(t, term.Put(ctx, "at", []byte(long)))
 	if v, err := term.Get(ctx, "at"); err != nil || string(v) != long {
 		t.Errorf("Get = %d bytes, %v", len(v), err)

@@ -86,7 +86,7 @@ func TestCopiedRecordIsTreatedAsForeign(t *testing.T) {
 		storedAs      string
 	}{
 		{eye.ctl, "DIRECT.GET.fab_t_production_history", fmt.Sprintf(`{"seq":%d,"no_hdr":true}`, past.Sequence), record},
-		{js.Conn(), "DIRECT.GET.ORDERS.orders.a", "", record}, // the permissions of 0.2.0 allow it
+		{js.Conn(), "DIRECT.GET.ORDERS.orders.a", "", record}, // the stream's owner may do this
 		{js.Conn(), "DIRECT.GET.ORDERS.orders.a", `{"no_hdr":true}`, record},
 		{mallory.ctl, "CONSUMER.MSG.NEXT." + reader, "1", "orders.a"}, // what a consumer delivers keeps its subject
 	} {

@@ -156,13 +156,16 @@ func parseGreeting(line []byte) (info nats.ServerInfo, ok bool) {
 	return info, err == nil
 }
 
-// A greetingRecorder is a socket that passes its server's greeting to a clusterCheck while nats.go
-// reads it. It adds no wait, and fails no read, because the server may be a listed one.
+// A greetingRecorder is a socket that passes its server's greeting on while nats.go reads it. It
+// adds no wait, and fails no read, because the server may be a listed one.
 type greetingRecorder struct {
 	net.Conn
-	check    *clusterCheck
-	greeting []byte // the part that has arrived
-	done     bool   // the greeting was complete, or too large
+	onGreeting func(nats.ServerInfo)
+	websocket  bool // an HTTP response and a frame's header come first
+
+	line []byte // the part of the current line that has arrived
+	size int    // of all lines so far
+	done bool   // the greeting was complete, or too large
 }
 
 func (r *greetingRecorder) Read(p []byte) (int, error) {
@@ -174,15 +177,28 @@ func (r *greetingRecorder) Read(p []byte) (int, error) {
 }
 
 func (r *greetingRecorder) record(received []byte) {
-	part, _, complete := bytes.Cut(received, []byte("\n"))
-	r.greeting = append(r.greeting, part...)
-	if !complete && len(r.greeting) < maxGreetingSize {
+	for part := range bytes.Lines(received) {
+		r.line = append(r.line, part...)
+		r.size += len(part)
+		tooLarge := r.size >= maxGreetingSize
+		if !bytes.HasSuffix(part, []byte("\n")) && !tooLarge {
+			return
+		}
+
+		line := r.line
+		r.line = nil
+		if r.websocket {
+			start := bytes.Index(line, []byte("INFO {"))
+			if start < 0 && !tooLarge {
+				continue
+			}
+			line = line[max(start, 0):]
+		}
+
+		if info, ok := parseGreeting(line); ok {
+			r.onGreeting(info)
+		}
+		r.done = true
 		return
 	}
-
-	if info, ok := parseGreeting(r.greeting); ok {
-		r.check.recordInfo(info)
-	}
-	r.greeting = nil
-	r.done = true
 }

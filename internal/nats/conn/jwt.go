@@ -14,24 +14,39 @@ import (
 // ErrJWTExpired explains a refused login. The server says only "Authorization Violation".
 var ErrJWTExpired = errors.New("the user's JWT has expired")
 
-// JWTValidity returns when the user's JWT was issued and when it expires, without verifying it. ok
-// is false if there is no readable JWT, or if it never expires. userJWT may be nil.
-func JWTValidity(userJWT nats.UserJWTHandler) (issued, expires time.Time, ok bool) {
+// userClaims are the fields of a user's JWT that concern its connection.
+type userClaims struct {
+	Issued  int64 `json:"iat"`
+	Expires int64 `json:"exp"`
+	NATS    struct {
+		Bearer bool `json:"bearer_token"`
+	} `json:"nats"`
+}
+
+// readClaims decodes the user's JWT without verifying it. userJWT may be nil.
+func readClaims(userJWT nats.UserJWTHandler) (claims userClaims, ok bool) {
 	if userJWT == nil {
-		return issued, expires, false
+		return claims, false
 	}
 	token, err := userJWT()
 	parts := strings.Split(token, ".")
 	if err != nil || len(parts) != 3 {
-		return issued, expires, false
+		return claims, false
 	}
 
-	var claims struct {
-		Issued  int64 `json:"iat"`
-		Expires int64 `json:"exp"`
-	}
 	payload, err := base64.RawURLEncoding.DecodeString(parts[1])
-	if err != nil || json.Unmarshal(payload, &claims) != nil || claims.Expires <= 0 {
+	if err != nil {
+		return claims, false
+	}
+	err = json.Unmarshal(payload, &claims)
+	return claims, err == nil
+}
+
+// JWTValidity returns when the user's JWT was issued and when it expires, without verifying it. ok
+// is false if there is no readable JWT, or if it never expires. userJWT may be nil.
+func JWTValidity(userJWT nats.UserJWTHandler) (issued, expires time.Time, ok bool) {
+	claims, ok := readClaims(userJWT)
+	if !ok || claims.Expires <= 0 {
 		return issued, expires, false
 	}
 	return time.Unix(claims.Issued, 0), time.Unix(claims.Expires, 0), true

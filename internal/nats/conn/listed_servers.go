@@ -15,6 +15,24 @@ import (
 // target stands for itself until it has been resolved.
 type listedServers map[string][]string
 
+// SplitURLs splits a list of servers as nats.Connect does.
+func SplitURLs(list string) (urls []string) {
+	for url := range strings.SplitSeq(list, ",") {
+		if url = strings.TrimSpace(url); url != "" {
+			urls = append(urls, url)
+		}
+	}
+	return urls
+}
+
+// listedURLs returns the URLs that the program has given.
+func listedURLs(o *nats.Options) []string {
+	if o.Url == "" {
+		return o.Servers
+	}
+	return append([]string{o.Url}, o.Servers...)
+}
+
 // parseListedServers reads urls as nats.go does. It skips invalid ones, which nats.go reports.
 func parseListedServers(urls []string) listedServers {
 	listed := listedServers{}

@@ -1,0 +1,39 @@
+package kv
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/nats/conn"
+)
+
+var errLearnedAddress = errors.New("the server at an advertised address lacks this fabric's bucket, and may be an unrelated one: " +
+	"waiting for a listed server; list all servers, or use TLS")
+
+// isAnotherBucket reports whether this process has opened a bucket before, and info is not of that.
+func (b *Bucket) isAnotherBucket(info *jetstream.StreamInfo) bool {
+	known := b.infoAtOpen.Load()
+	return known != nil && !known.Created.Equal(info.Created)
+}
+
+// requireListedServer returns an error unless a server's word that the bucket is absent or replaced
+// can be trusted. An advertised address can lead to an unrelated server, where a second bucket would
+// elect second leaders. It then moves the connection on, because a listed server can tell whether
+// the bucket is really lost. connects is the number of reconnects before the server was asked.
+func (b *Bucket) requireListedServer(connects uint64) error {
+	isLearned := conn.IsAtLearnedAddress(b.nc)
+	if !b.nc.IsConnected() || b.reconnects() != connects { // it is unknown which server has replied
+		return fmt.Errorf("open bucket %s: %w", b.cfg.Name, nats.ErrConnectionReconnecting)
+	}
+	if !isLearned {
+		return nil
+	}
+
+	if b.cfg.NextServer != nil {
+		b.cfg.NextServer()
+	}
+	return errLearnedAddress
+}
