@@ -24,8 +24,8 @@ const replyOverhead = 8 << 10
 const deadReaderTTL = time.Minute
 
 const (
-	// maxSingleReads is how many dead letters a stream may have for a deadReader to read them one by
-	// one. A consumer needs more requests than that saves, and the leader of the cluster.
+	// maxSingleReads is how many dead letters a stream may have for a deadReader to read them one
+	// by one. A consumer needs more requests than that saves, and the leader of the cluster.
 	maxSingleReads = 4
 	// maxDeadFetch limits the dead letters of one pull request.
 	maxDeadFetch = 256
@@ -64,9 +64,10 @@ func (s *Store) DeadLetters(ctx context.Context, first uint64) iter.Seq2[*jetstr
 
 // A deadReader reads the stream of dead letters.
 //
-// STREAM.MSG.GET returns a message in base64, so its reply can exceed max_payload, and a leaf node drops its connection
-// on such a reply. A consumer delivers messages as they are, and many for one request. The reader uses MSG.GET only
-// if it cannot have a consumer, or if the whole stream fits into one reply and few letters are wanted.
+// STREAM.MSG.GET returns a message in base64, so its reply can exceed max_payload, and a leaf node
+// drops its connection on such a reply. A consumer delivers messages as they are, and many for one
+// request. The reader uses MSG.GET only if it cannot have a consumer, or if the whole stream fits
+// into one reply and few letters are wanted.
 type deadReader struct {
 	store   *Store
 	next    uint64 // the lowest sequence that has not been returned

@@ -30,7 +30,8 @@ func WithoutSourceIdentity(header []byte, isCopied func(source string, seq uint6
 }
 
 // MayRepeatSources reports whether a copy of the stream may get messages from its sources a second
-// time, even if those are copied too. That happens if it has removed its newest message of a source.
+// time, even if those are copied too. That happens if it has removed its newest message of a
+// source.
 func (info StreamInfo) MayRepeatSources() bool {
 	return info.Config.HasSources() && info.State.Messages < info.State.LastSeq
 }

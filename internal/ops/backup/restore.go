@@ -37,8 +37,8 @@ type restore struct {
 	file    *File
 	streams []*Stream // those of the file that are not kept, with the bucket first
 
-	// leftovers are the copies of an interrupted run and the streams that have never held a message,
-	// with the bucket first.
+	// leftovers are the copies of an interrupted run and the streams that have never held a
+	// message, with the bucket first.
 	leftovers []string
 	// alreadyCopied means that an interrupted run has restored all data, and unlocked the bucket.
 	alreadyCopied bool
