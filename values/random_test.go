@@ -19,13 +19,13 @@ import (
 )
 
 var (
-	firstSeed = flag.Uint64("values.seed", 1, "the first seed of TestRandomFaults")
-	seedCount = flag.Uint64("values.seeds", 3, "how many seeds TestRandomFaults runs")
+	firstSeed = flag.Uint64("values.seed", 1, "the first seed of the random test")
+	seedCount = flag.Uint64("values.seeds", 3, "how many seeds the random test runs")
 )
 
-// TestRandomFaults lets three nodes append unique words to shared lists, while servers crash, hand
-// over and are cut off. The seed chooses the faults and the calls, but not the order of goroutines.
-func TestRandomFaults(t *testing.T) {
+// Three nodes append unique words to shared lists, while servers crash, hand over and are cut off.
+// The seed chooses the faults and the calls, but not the order of goroutines.
+func TestUpdatesAndWatchesSurviveRandomFaults(t *testing.T) {
 	natstest.Long(t)
 	for seed := *firstSeed; seed < *firstSeed+*seedCount; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -40,6 +40,7 @@ func runRandomFaults(t *testing.T, c *memcluster.Cluster, seed uint64) {
 	var followers []*follower
 	for i := range memcluster.Size {
 		links = append(links, c.RotatingLink(i))
+		links[i].Delay(20 * time.Millisecond) // so that faults often meet a write in flight
 		sets = append(sets, setOf(t, joinCluster(t, links[i], nodetest.NumberedPID(i))))
 		followers = append(followers, follow(t, sets[i], ""))
 	}
@@ -52,9 +53,10 @@ func runRandomFaults(t *testing.T, c *memcluster.Cluster, seed uint64) {
 		wg.Go(func() { ledgers[i] = writeRandomly(running, t, set, i, rand.New(rand.NewPCG(seed, uint64(i+1)))) })
 	}
 	r := rand.New(rand.NewPCG(seed, 0))
-	for range 5 {
+	for range 4 {
 		time.Sleep(time.Duration(2000+r.IntN(4000)) * time.Millisecond)
 		injectFault(t, c, links, r)
+		loseReplies(links, r)
 	}
 	stop()
 	wg.Wait()
@@ -100,6 +102,18 @@ func injectFault(t *testing.T, c *memcluster.Cluster, links []*memcluster.Link, 
 	c.AwaitLeaders()
 }
 
+// loseReplies breaks connections whose requests have reached the server.
+func loseReplies(links []*memcluster.Link, r *rand.Rand) {
+	for range 6 {
+		time.Sleep(time.Duration(r.IntN(1000)) * time.Millisecond)
+		link := links[r.IntN(len(links))]
+		link.CutReplies()
+		time.Sleep(50 * time.Millisecond)
+		link.Kill()
+		link.Heal()
+	}
+}
+
 // A ledger has the error of the Update that appended each word.
 type ledger map[string]error
 
@@ -122,7 +136,7 @@ func writeRandomly(running context.Context, t *testing.T, set *values.Set, node 
 			}
 		}
 		cancel()
-		time.Sleep(time.Duration(r.IntN(600)) * time.Millisecond)
+		time.Sleep(time.Duration(r.IntN(200)) * time.Millisecond)
 	}
 	return l
 }

@@ -190,3 +190,31 @@ func TestWatchRequestsDependOnTheChanges(t *testing.T) {
 		}
 	})
 }
+
+// tests/security shows that no role can send a notification with the headers of a guarded write.
+func TestWatchReadsAfterAnyOtherNotification(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		nc, writer := s.Connect(), open(t, s, "w")
+		future := strconv.FormatUint(put(t, writer, "k", "1").Revision+1000, 10)
+		f := follow(t, open(t, s, "r", passive), "")
+		f.await(t, state{"k": "1"}, time.Second)
+
+		for _, header := range []nats.Header{
+			{"KV-Operation": {"DEL"}},
+			{"Fab-Guard": {"0 u.cfg.k"}},
+			{"Nats-Expected-Last-Subject-Sequence": {"0"}, "Nats-Stream": {"another"}},
+		} {
+			header.Set("Nats-Sequence", future)
+			data := []byte(`{"key":"u.cfg.k","exists":true,"data":"OQ=="}`)
+			natstest.PublishMsg(t, nc, &nats.Msg{Subject: "fab.t.production.kv.u.cfg.k", Header: header, Data: data})
+			time.Sleep(100 * time.Millisecond)
+			f.await(t, state{"k": "1"}, 0)
+		}
+
+		// Real changes still arrive at once, including a deletion by the standard tools.
+		put(t, writer, "k", "2")
+		f.await(t, state{"k": "2"}, 100*time.Millisecond)
+		natstest.Remove(t, nc, keyPrefix+"k")
+		f.await(t, state{}, 100*time.Millisecond)
+	})
+}

@@ -54,7 +54,7 @@ func TestPutReplacesWhatAnotherNodeHasJustWritten(t *testing.T) {
 	})
 }
 
-func TestUpdate(t *testing.T) {
+func TestUpdateCallsItsFunctionUntilItWins(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		ctx, sets := t.Context(), []*values.Set{open(t, s, "a"), open(t, s, "b")}
 		var wg sync.WaitGroup

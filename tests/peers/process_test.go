@@ -34,6 +34,7 @@ const roleEnv = "PEERS_ROLE"
 var roles = map[string]func(ctx context.Context, args []string) (say string, err error){
 	"nats":            serverRole(true),
 	"nats-unsynced":   serverRole(false),
+	"nats-at":         fixedServerRole,
 	"nats-member":     clusterMemberRole,
 	"embedded-member": embeddedMemberRole,
 	"leader":          leaderRole,

@@ -1,6 +1,7 @@
 package security
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"strings"
@@ -143,12 +144,16 @@ func TestValueNotificationsCannotBeForged(t *testing.T) {
 		for _, pid := range []fabric.PID{"o1", "mallory", "c2"} {
 			forgeNotifications(t, newAttacker(r, pid), stored.Revision)
 		}
-		arrived := func() int { n, _, _ := feed.Pending(); return n }
-		awaitStable(t, func() any { return arrived() })
-		if reachesFeed := r.Layout != permission.Isolated; reachesFeed && arrived() == 0 {
-			t.Error("no redirected reply has reached the feed, so the test shows nothing")
+		var replies, chosen int
+		for m, err := feed.NextMsg(time.Second); err == nil; m, err = feed.NextMsg(time.Second) {
+			replies++
+			if bytes.Contains(m.Data, []byte(`"key":"u.flags.k"`)) {
+				chosen++
+			}
 		}
-		time.Sleep(200 * time.Millisecond) // for the watcher's reads
+		if r.Layout != permission.Isolated && (replies == 0 || chosen == 0) {
+			t.Errorf("%d replies have reached the feed, %d of them with chosen data; want some, or the test shows nothing", replies, chosen)
+		}
 
 		natstest.Must(writer.Put(ctx, "k", []byte("last")))(t)
 		if got := natstest.Await(t, "the end of the watch", seen); len(got) != 1 || got[0] != "<nil>" {
