@@ -40,35 +40,34 @@ func (p *pipeProcess) sendReliably(count int) {
 func TestEndingWithMessagesInFlight(t *testing.T) {
 	natstest.Gate(t)
 	t.Parallel()
-	const count, pipeReport = 3, "3 of the last messages may not have arrived"
+	const count, report = 3, "3 of the last messages may not have arrived"
 	for name, row := range map[string]struct {
 		sendAndEnd func(t *testing.T, url, timeout string) *proc
-		report     string
 		code       int // if messages are left
 	}{
-		"end of input": {report: pipeReport, sendAndEnd: func(t *testing.T, url, timeout string) *proc {
+		"end of input": {sendAndEnd: func(t *testing.T, url, timeout string) *proc {
 			p := startPipe(t, url, "--timeout", timeout)
 			p.sendReliably(count)
 			p.in.Close()
 			return p.proc
 		}},
-		"signal": {report: pipeReport, sendAndEnd: func(t *testing.T, url, timeout string) *proc {
+		"signal": {sendAndEnd: func(t *testing.T, url, timeout string) *proc {
 			p := startPipe(t, url, "--timeout", timeout)
 			p.sendReliably(count)
 			natstest.Check(t, p.Process.Signal(syscall.SIGTERM))
 			return p.proc
 		}},
-		"parent exits": {report: pipeReport, sendAndEnd: func(t *testing.T, url, timeout string) *proc {
+		"parent exits": {sendAndEnd: func(t *testing.T, url, timeout string) *proc {
 			p := startPipe(t, url, "--timeout", timeout)
 			p.sendReliably(count)
 			p.out.Close()
 			p.in.Close()
 			return p.proc
 		}},
-		"child exits": {report: pipeReport, sendAndEnd: func(t *testing.T, url, timeout string) *proc {
+		"child exits": {sendAndEnd: func(t *testing.T, url, timeout string) *proc {
 			return pipeAt(t, url, "--timeout", timeout, "--", "printf", strings.Repeat(reliableSend+"\n", count)).start()
 		}},
-		"send": {report: "messages=3", code: exit.Timeout, sendAndEnd: func(t *testing.T, url, timeout string) *proc {
+		"send": {code: exit.Timeout, sendAndEnd: func(t *testing.T, url, timeout string) *proc {
 			return command(t, "send", "away", "x", "--count", fmt.Sprint(count), "--mode", "reliable",
 				"--timeout", timeout, "-s", url, "-k", "shop").start()
 		}},
@@ -97,7 +96,7 @@ func TestEndingWithMessagesInFlight(t *testing.T) {
 
 			p := row.sendAndEnd(t, url, "3s")
 			p.exits(row.code)
-			contains(t, "stderr", p.log.String(), row.report)
+			contains(t, "stderr", p.log.String(), report)
 		})
 	}
 }
