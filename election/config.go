@@ -95,6 +95,7 @@ type Config struct {
 	// failed run is not retried. A retry gets the run's steps and checkpoints, and goes to another process if one is
 	// waiting. There are no more retries once the job's next time has come, or its period is over. Manual and canceled
 	// runs are not retried. Crashes do not count, because they have their own limit, [MaxAttempts].
+	// So do failures after an outage of NATS, which are resumed even if Attempts is 1.
 	//
 	// Give all processes of a job the same value. One whose own limit is reached leaves the retry to the others.
 	Attempts int

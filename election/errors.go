@@ -36,7 +36,7 @@ var (
 	// ErrUnknown means that a write may have been stored, or may still be stored later. It also
 	// matches fabric.ErrUnknownOutcome.
 	ErrUnknown = errdefs.Sentinel("election: outcome unknown", errdefs.ErrUnknownOutcome)
-	// ErrTooLarge means that a value is larger than [MaxState].
+	// ErrTooLarge means that a value, or all steps of a run together, are larger than [MaxState].
 	ErrTooLarge = errors.New("election: value too large")
 	// ErrNoLeader means that the election has no leader at the moment.
 	ErrNoLeader = errors.New("election: no leader")
@@ -64,8 +64,8 @@ var (
 	// ErrPeriodOver means that [Election.Once] has waited for its whole period, for the run of
 	// another period or for NATS.
 	ErrPeriodOver = errors.New("election: the period is over")
-	// ErrStep means that the result or checkpoint of a [Step] cannot be encoded or decoded, or that a step
-	// is misused.
+	// ErrStep means that the result or checkpoint of a [Step] does not survive its encoding, or
+	// that a step is misused.
 	ErrStep = errors.New("election: step")
 	// ErrForeign means that the election's key holds a record that natsfabric did not write. It is never
 	// overwritten, so remove it by hand. The removal ends the current term, and the next one begins after

@@ -45,31 +45,6 @@ func TestCanceledRunWaitsForTheNextTime(t *testing.T) {
 	})
 }
 
-// A job that returns nil has succeeded, but its run says whether it had been asked to stop.
-func TestSuccessAfterARequestToStop(t *testing.T) {
-	for name, request := range map[string]func(*jobHosts){
-		"none":     func(*jobHosts) {},
-		"shutdown": func(h *jobHosts) { h.hosts["a"].cancel() },
-		"cancel":   func(h *jobHosts) { natstest.Must(h.operator.AskCancel(h.t.Context()))(h.t) },
-	} {
-		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
-			h := newJobHosts(t, s, election.Config{}, func(ctx context.Context, term *election.Term) error {
-				_ = workFor(5, nil)(ctx, term)
-				return nil
-			})
-			defer h.stopAll()
-			a := h.callOnce("a", time.Hour)
-			h.at(2)
-			request(h)
-			<-a.ended
-
-			if run, want := h.lastRun(), name != "none"; run.Result() != "ok" || run.AskedToStop != want {
-				t.Errorf("the run is %+v, want a success with AskedToStop %t", run, want)
-			}
-		})
-	}
-}
-
 // A candidate of a job with a crashed runner stores the end of a run that was being canceled.
 func TestJobContinuesAfterACanceledCrash(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {

@@ -179,7 +179,7 @@ func TestClockIsBehindForAMoment(t *testing.T) {
 			if _, due, err := (&jobRecord{Job: rec.Job}).decidePeriodic(tt.now, tt.now, 24*time.Hour); due != tt.due || err != nil {
 				t.Errorf("%v ago: at %v a period has passed: %t, %v; want %t", ago, tt.now, due, err, tt.due)
 			}
-			if _, due, err := rec.decideScheduled(tt.now, scheduleState{Schedule: dailyAt(3), maxLate: DefaultMaxLate}); due != tt.due || err != nil {
+			if _, due, err := rec.decideScheduled(tt.now, scheduleState{Schedule: dailyAt(3), maxLate: DefaultMaxLate, startedAt: time.Now()}); due != tt.due || err != nil {
 				t.Errorf("%v ago: at %v the schedule is due: %t, %v; want %t", ago, tt.now, due, err, tt.due)
 			}
 			value := natstest.Must(json.Marshal(rec))(t) // as the next leader reads it
@@ -196,7 +196,7 @@ func TestManualRunDoesNotSuppressTheNextScheduledRun(t *testing.T) {
 	var rec jobRecord
 	rec.Since, rec.Next, rec.Runs = monday.Add(-time.Hour), monday, []Run{byHand}
 	tuesday := monday.Add(24 * time.Hour)
-	run, due, err := rec.decideScheduled(tuesday.Add(20*time.Minute), scheduleState{Schedule: dailyAt(3), justStarted: true, maxLate: DefaultMaxLate})
+	run, due, err := rec.decideScheduled(tuesday.Add(20*time.Minute), scheduleState{Schedule: dailyAt(3), justStarted: true, maxLate: DefaultMaxLate, startedAt: time.Now()})
 	if !due || err != nil || !run.Due.Equal(tuesday) {
 		t.Errorf("scheduled = %+v, %t, %v; want the run of %v", run, due, err, tuesday)
 	}
@@ -241,7 +241,7 @@ func TestDecideScheduledRunsAndMissesTimes(t *testing.T) {
 			first := true
 			for now := midnight.Add(time.Duration(s.from) * time.Hour); hour(now) < s.to; now = now.Add(30 * time.Minute) {
 				late := max(DefaultMaxLate, now.Sub(midnight)-time.Duration(s.from)*time.Hour)
-				run, due, err := rec.decideScheduled(now, scheduleState{Schedule: s.plan, justStarted: first, maxLate: late})
+				run, due, err := rec.decideScheduled(now, scheduleState{Schedule: s.plan, justStarted: first, maxLate: late, startedAt: time.Now()})
 				if err != nil {
 					t.Fatalf("%s: %v", tt.about, err)
 				}

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -131,5 +133,106 @@ func TestLastKeepsItsDeadlineBehindAnotherRead(t *testing.T) {
 		if want := 100 * time.Millisecond; took != want {
 			t.Errorf("Last returned after %v, want %v", took, want)
 		}
+	})
+}
+
+func TestOneWriteTakesAllWaitingSteps(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const steps, maxWrites = 50, 5
+		disk := s.SlowDisk(natstest.BucketWrites, 5*time.Millisecond)
+		var ran atomic.Int32
+		work := func(context.Context, int) error {
+			ran.Add(1)
+			time.Sleep(100 * time.Millisecond)
+			return nil
+		}
+
+		runTwice(t, s, func(ctx context.Context, term *election.Term) error {
+			before := disk.Stored()
+			natstest.Check(t, errors.Join(stepsAtOnce(ctx, term, steps, work)...))
+			if writes := disk.Stored() - before; writes > maxWrites {
+				t.Errorf("%d steps took %d writes, want at most %d", steps, writes, maxWrites)
+			}
+			return errAttemptFailed
+		}, func(ctx context.Context, term *election.Term) error {
+			return errors.Join(stepsAtOnce(ctx, term, steps, work)...)
+		})
+
+		if got := ran.Load(); got != steps {
+			t.Errorf("%d steps ran in both attempts, want %d", got, steps)
+		}
+	})
+}
+
+// A run has more steps than fit. None does its work in vain, also not in a retry.
+func TestStepsBeyondTheLimitDoNotRun(t *testing.T) {
+	natstest.Medium(t)
+	for name, tt := range map[string]struct{ steps, atOnce, resultBytes, minStored int }{
+		"large results in sequence":    {steps: 80, atOnce: 1, resultBytes: 1000, minStored: 62},
+		"identifiers, in batches":      {steps: 1280, atOnce: 128, resultBytes: 36, minStored: 950},
+		"small results, all at a time": {steps: 3000, atOnce: 3000, resultBytes: 2, minStored: 2000},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			var ran, stored atomic.Int32
+			job := func(ctx context.Context, term *election.Term) error {
+				stored.Store(0)
+				var batch sync.WaitGroup
+				for i := range tt.steps {
+					batch.Go(func() {
+						_, err := election.Step(ctx, term, fmt.Sprint(i), func(context.Context) (string, error) {
+							ran.Add(1)
+							time.Sleep(time.Millisecond)
+							return strings.Repeat("x", tt.resultBytes), nil
+						})
+						if err == nil {
+							stored.Add(1)
+						} else if !errors.Is(err, election.ErrTooLarge) {
+							t.Errorf("step %d returned %v, want %v", i, err, election.ErrTooLarge)
+						}
+					})
+					if (i+1)%tt.atOnce == 0 {
+						batch.Wait()
+					}
+				}
+				return nil
+			}
+
+			runTwice(t, s, func(ctx context.Context, term *election.Term) error {
+				return errors.Join(job(ctx, term), errAttemptFailed)
+			}, job)
+
+			if ran.Load() != stored.Load() {
+				t.Errorf("%d steps ran, want only the %d that were stored", ran.Load(), stored.Load())
+			}
+			if got := int(stored.Load()); got < tt.minStored || got == tt.steps {
+				t.Errorf("%d of %d steps were stored, want at least %d, but not all", got, tt.steps, tt.minStored)
+			}
+		})
+	}
+}
+
+// A list takes most of the room, and one result is too large. Neither keeps small steps from running.
+func TestLargeResultsRefuseNoSmallStep(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		natstest.Must(electionWithGrace(t, join(t, s, "a"), 0).Once(t.Context(), time.Hour, func(ctx context.Context, term *election.Term) error {
+			large := func(context.Context) (string, error) {
+				time.Sleep(time.Second)
+				return strings.Repeat("x", 40<<10), nil
+			}
+			natstest.Must(election.Step(ctx, term, "list", large))(t)
+
+			tooLarge := natstest.Go(func() error {
+				_, err := election.Step(ctx, term, "second list", large)
+				return err
+			})
+			small := stepsAtOnce(ctx, term, 200, func(context.Context, int) error {
+				time.Sleep(time.Second)
+				return nil
+			})
+			if err := <-tooLarge; !errors.Is(err, election.ErrTooLarge) {
+				t.Errorf("the second list returned %v, want %v", err, election.ErrTooLarge)
+			}
+			return errors.Join(small...)
+		}))(t)
 	})
 }

@@ -15,7 +15,7 @@ func FuzzJobRecord(f *testing.F) {
 	f.Add([]byte(`{"since":"9999-01-01T00:00:00Z","schedule":"x","runs":[{"attempt":2000000000,"canceled":true}],"was":{"runs":null}}`))
 	f.Fuzz(func(t *testing.T, value []byte) {
 		now := time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
-		hourly := scheduleState{Schedule: Every(time.Hour), id: "hourly", justStarted: true, maxLate: day, retrier: retrier{attempts: 3}}
+		hourly := scheduleState{Schedule: Every(time.Hour), id: "hourly", justStarted: true, maxLate: day, startedAt: time.Now(), retrier: retrier{attempts: 3}}
 		for kind, decide := range map[string]func(*jobRecord) (Run, bool, error){
 			"scheduled": func(rec *jobRecord) (Run, bool, error) { return rec.decideScheduled(now, hourly) },
 			"periodic":  func(rec *jobRecord) (Run, bool, error) { return rec.decidePeriodic(now, now, time.Hour) },

@@ -110,7 +110,7 @@ func TestRetriesOfACrontabJobSurvive(t *testing.T) {
 		"a crash in the backoff":   {func(h *jobHosts) { h.crashLastRunner() }, "failed failed failed"},
 		"a crash during a retry":   {func(h *jobHosts) { h.at(13); h.crashLastRunner() }, "failed crashed failed failed"},
 		"an outage in the backoff": {func(h *jobHosts) { h.server.Stop(); h.at(50); h.server.Start() }, "failed failed failed"},
-		"an outage during a retry": {func(h *jobHosts) { h.at(13); h.server.Stop(); h.at(50); h.server.Start() }, "failed failed failed"},
+		"an outage during a retry": {func(h *jobHosts) { h.at(13); h.server.Stop(); h.at(50); h.server.Start() }, "failed crashed failed failed"},
 	} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			h := newJobHosts(t, s, election.Config{Attempts: 3}, workFor(2, errDiskFull))

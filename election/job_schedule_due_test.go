@@ -109,14 +109,14 @@ func TestResumedRunThatIsLostWithTheBucketIsReported(t *testing.T) {
 		defer h.stopAll()
 		h.follow("a")
 		h.at(62)
-		h.stopAll()
+		h.stopAll() // the run gets 5 s to finish
 		h.follow("b")
-		h.at(65)
+		h.at(70)
 		deleteBucket(t, s)
 		h.at(115)
 
 		h.expectResults("missed")
-		h.expectStarts("60 62")
+		h.expectStarts("60 67")
 	})
 }
 

@@ -64,6 +64,18 @@ func (j checkpointJob) note(ctx context.Context, checkpoint string) {
 	}
 }
 
+// refused checks that ctx names no checkpoint.
+func (j checkpointJob) refused(ctx context.Context) {
+	if err := j.term.Note(ctx, "refused"); !errors.Is(err, election.ErrStep) {
+		j.t.Errorf("Note = %v, want %v", err, election.ErrStep)
+	}
+	if err := j.term.Last(ctx, new(string)); !errors.Is(err, election.ErrStep) {
+		j.t.Errorf("Last = %v, want %v", err, election.ErrStep)
+	}
+}
+
+func (j checkpointJob) refusedInHelper(ctx context.Context) { inParallel(func() { j.refused(ctx) }) }
+
 func (j checkpointJob) noteInHelper(ctx context.Context, checkpoint string) {
 	inParallel(func() { j.note(ctx, checkpoint) })
 }
@@ -81,7 +93,8 @@ func (j checkpointJob) hangingStep(ctx context.Context, name string) {
 }
 
 // Each row is the first attempt of a job with up to three steps. The second attempt reads the
-// checkpoint of each step, and that of the job itself, which has the empty name.
+// checkpoint of each step, and that of the job itself, which has the empty name. A refused
+// call stores nothing.
 func TestCheckpointFindsItsStep(t *testing.T) {
 	natstest.Medium(t)
 	const overlap = 10 * time.Second // after this, all steps of inParallel have begun
@@ -91,13 +104,15 @@ func TestCheckpointFindsItsStep(t *testing.T) {
 		job  func(job context.Context, j checkpointJob)
 		want map[string]string
 	}{{
-		name: "parallel steps, with the job's context",
+		name: "parallel steps",
 		job: func(job context.Context, j checkpointJob) {
 			export := func(name string) func() {
 				return func() {
-					j.step(job, name, func(context.Context) {
+					j.step(job, name, func(own context.Context) {
 						time.Sleep(overlap)
-						j.note(job, "of "+name)
+						j.note(own, "of "+name)
+						j.refused(job)
+						j.refusedInHelper(job)
 						time.Sleep(overlap)
 					})
 				}
@@ -123,10 +138,9 @@ func TestCheckpointFindsItsStep(t *testing.T) {
 			inParallel(func() { j.hangingStep(job, "a") }, func() {
 				var ended context.Context
 				j.step(job, "b", func(b context.Context) { ended = b })
-				j.step(job, "c", func(context.Context) { j.noteInHelper(ended, "x") })
+				j.step(job, "c", func(context.Context) { j.refusedInHelper(ended) })
 			})
 		},
-		want: map[string]string{"c": "x"},
 	}, {
 		name: "an outer step and its parallel steps, all with the outer context",
 		job: func(job context.Context, j checkpointJob) {
@@ -136,7 +150,7 @@ func TestCheckpointFindsItsStep(t *testing.T) {
 				wg.Go(func() {
 					j.step(a, "b", func(context.Context) {
 						time.Sleep(overlap)
-						j.note(a, "of b")
+						j.refused(a)
 					})
 				})
 				time.Sleep(time.Second)
@@ -144,7 +158,14 @@ func TestCheckpointFindsItsStep(t *testing.T) {
 				j.hangingStep(a, "c")
 			})
 		},
-		want: map[string]string{"a": "of a", "b": "of b"},
+		want: map[string]string{"a": "of a"},
+	}, {
+		name: "a nested step in another goroutine, which begins with the job's context",
+		job: func(job context.Context, j checkpointJob) {
+			j.step(job, "a", func(a context.Context) {
+				inParallel(func() { j.step(job, "b", func(context.Context) { j.refused(a) }) })
+			})
+		},
 	}, {
 		name: "an outer step's goroutine, with the context of a step in another goroutine",
 		job: func(job context.Context, j checkpointJob) {
@@ -169,7 +190,7 @@ func TestCheckpointFindsItsStep(t *testing.T) {
 				j.step(job, "a", func(a context.Context) {
 					j.step(job, "b", func(context.Context) {
 						time.Sleep(overlap)
-						j.noteInHelper(a, "x")
+						j.refusedInHelper(a)
 					})
 				})
 			}, func() {
@@ -177,13 +198,16 @@ func TestCheckpointFindsItsStep(t *testing.T) {
 				j.hangingStep(job, "c")
 			})
 		},
-		want: map[string]string{"b": "x"},
 	}, {
-		name: "nested steps in one goroutine, with any context",
+		name: "nested steps in one goroutine, which all begin with the job's context",
 		job: func(job context.Context, j checkpointJob) {
 			j.step(job, "a", func(a context.Context) {
-				j.step(job, "b", func(context.Context) { j.noteInHelper(a, "of b") })
-				j.note(job, "of a")
+				j.step(job, "b", func(b context.Context) {
+					j.refused(a)
+					j.noteInHelper(b, "of b")
+				})
+				j.refused(job)
+				j.noteInHelper(a, "of a")
 			})
 		},
 		want: map[string]string{"a": "of a", "b": "of b"},
@@ -192,33 +216,50 @@ func TestCheckpointFindsItsStep(t *testing.T) {
 		job: func(job context.Context, j checkpointJob) {
 			var first context.Context
 			j.step(job, "a", func(a context.Context) { first = a })
-			inParallel(func() { j.step(job, "b", func(context.Context) { j.noteInHelper(first, "x") }) })
+			inParallel(func() { j.step(job, "b", func(context.Context) { j.refusedInHelper(first) }) })
 		},
-		want: map[string]string{"b": "x"},
 	}, {
 		name: "a nested step in another goroutine, whose helper has the job's context",
 		job: func(job context.Context, j checkpointJob) {
 			j.step(job, "a", func(a context.Context) {
-				inParallel(func() { j.step(a, "b", func(context.Context) { j.noteInHelper(job, "x") }) })
+				inParallel(func() { j.step(a, "b", func(context.Context) { j.refusedInHelper(job) }) })
 			})
 		},
-		want: map[string]string{"b": "x"},
 	}, {
 		name: "the step after an abandoned one, whose helper has the job's context",
 		job: func(job context.Context, j checkpointJob) {
 			inParallel(func() { j.hangingStep(job, "a") }, func() {
-				j.step(job, "b", func(context.Context) { j.noteInHelper(job, "x") })
+				j.step(job, "b", func(context.Context) { j.refusedInHelper(job) })
 			})
 		},
-		want: map[string]string{"b": "x"},
 	}, {
 		name: "an abandoned step is tried again under its name",
 		job: func(job context.Context, j checkpointJob) {
-			inParallel(func() { j.hangingStep(job, "a") }, func() {
-				j.step(job, "a", func(a context.Context) { j.note(a, "x") })
+			limited, cancel := context.WithTimeout(job, time.Millisecond)
+			defer cancel()
+			inParallel(func() {
+				j.step(limited, "a", func(abandoned context.Context) {
+					time.Sleep(overlap)
+					j.refused(abandoned)
+				})
+			}, func() {
+				j.step(job, "a", func(a context.Context) {
+					time.Sleep(2 * overlap)
+					j.note(a, "x")
+				})
 			})
 		},
 		want: map[string]string{"a": "x"},
+	}, {
+		name: "a second step with the name of a running one",
+		job: func(job context.Context, j checkpointJob) {
+			inParallel(func() { j.hangingStep(job, "a") }, func() {
+				_, err := election.Step(job, j.term, "a", func(a context.Context) (int, error) { return 0, j.term.Note(a, "x") })
+				if !errors.Is(err, election.ErrStep) {
+					j.t.Errorf("the second step returned %v, want %v", err, election.ErrStep)
+				}
+			})
+		},
 	}, {
 		name: "after steps that have panicked and exited",
 		job: func(job context.Context, j checkpointJob) {

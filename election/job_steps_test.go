@@ -140,7 +140,7 @@ func TestStepsAreKeptOnlyWithinOneRun(t *testing.T) {
 	})
 }
 
-// A step that succeeds after its context was canceled is stored, and no further step begins.
+// A step that succeeds after the job was asked to stop is stored, and no further step begins.
 func TestStepThatSucceedsAfterCancellationIsStored(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		e, done := electionWithGrace(t, join(t, s, "a"), 0), ""

@@ -24,8 +24,8 @@ func jobOf(t *testing.T, s *natstest.Server, pid string, cfg election.Config) *e
 	return elect(t, joinFor(t, s, pid, fabric.MaxLease), cfg)
 }
 
-// A process is asked to stop during a job, or another process requests its term. If the job still succeeds,
-// it is not run again.
+// A process is asked to stop during a job, or another process requests its term. If the job
+// succeeds within FinishTimeout, it is not run again.
 func TestSuccessIsDone(t *testing.T) {
 	for _, how := range []string{"context", "AskResign"} {
 		natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
@@ -38,9 +38,8 @@ func TestSuccessIsDone(t *testing.T) {
 				} else {
 					go b.AskResign(t.Context()) // returns when a has resigned
 				}
-				<-ctx.Done()
-				time.Sleep(time.Second) // one SQL statement
-				return nil
+				time.Sleep(2 * time.Second) // one SQL statement
+				return ctx.Err()
 			})
 			if err != nil || run.Ended.IsZero() {
 				t.Errorf("%s: Once = %+v, %v, want a run that has ended", how, run, err)

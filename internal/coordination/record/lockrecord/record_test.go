@@ -42,8 +42,7 @@ func TestGoldenRecordsOfLevel5(t *testing.T) {
 	}
 }
 
-// A build below level 5 stores no times for waiters, and drops Queued.
-func TestWaitersOfOlderBuildsCountFromTheLastWrite(t *testing.T) {
+func TestWaitersWithoutTimesCountFromTheLastWrite(t *testing.T) {
 	stored := time.Unix(1797849500, 0).UTC()
 	info := sample.describe(stored, map[Owner]Process{{"web-1", 900}: {}, {"web.2", 950}: {}}, Revocation{})
 	if info.BlockedSince != stored || info.LongestWaitSince != stored || !info.Waiters[0].Time().IsZero() {
