@@ -87,7 +87,7 @@ func TestCronWithThePreviousRelease(t *testing.T) {
 				t.Errorf("the job was done for %v, want each time once", done)
 			}
 			var f status.Fabric
-			if out, _ := c.output("cron", "-o", "json"); json.Unmarshal([]byte(out), &f) != nil || len(f.Jobs) != 1 || f.Jobs[0].Success.IsZero() || len(f.Problems) > 0 {
+			if out, _ := c.output("job", "list", "-o", "json"); json.Unmarshal([]byte(out), &f) != nil || len(f.Jobs) != 1 || f.Jobs[0].Success.IsZero() || len(f.Problems) > 0 {
 				t.Errorf("cron prints %s", out)
 			}
 		})

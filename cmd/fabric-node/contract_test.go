@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -267,11 +268,17 @@ var inputSituations = []situation{
 		a.start().exits(exit.OK)
 		contains(c.t, "what the command did", c.events(), `input "hello"`)
 	}},
-	{"data in an ignored pipe", takesStdin, func(c *contractCell) {
+	{"data in a pipe without --stdin", takesStdin, func(c *contractCell) {
 		a := c.prepare("a", workReadsInput)
-		a.Stdin = strings.NewReader("hello")
-		a.start().prints("use --stdin")
-		c.await(`input ""`)
+		r, w, err := os.Pipe()
+		natstest.Check(c.t, err)
+		defer r.Close()
+		natstest.Must(w.WriteString("hello"))(c.t)
+		w.Close()
+		a.Stdin = r
+
+		a.start().exits(exit.Usage)
+		a.prints("pass it on with --stdin")
 	}},
 }
 

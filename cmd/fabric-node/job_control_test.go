@@ -23,7 +23,7 @@ func TestJobPauseAndResume(t *testing.T) {
 	shop(exit.Usage, "job pause backup --reason "+strings.Repeat("x", 257)).stderr("256 bytes")
 	shop(exit.OK, "job resume backup").stderr("not paused")
 
-	shop(exit.OK, "job pause backup --reason disks\x1b[31m").stdout("fabric-node job resume backup").stderr("ignore the pause", "fabric edit --level 5")
+	shop(exit.OK, "job pause backup --reason disks\x1b[31m").stdout("fabric-node job resume backup")
 	for _, view := range []string{"job list", "job show backup"} {
 		shop(exit.OK, view).stdout("disks").nowhere("\x1b")
 	}
@@ -35,8 +35,7 @@ func TestJobPauseAndResume(t *testing.T) {
 	shop(exit.OK, "job resume backup").stdout("resumed backup")
 	startInShop(t, s.URL(), crontab, "exit 7").exits(7)
 
-	shop(exit.OK, "fabric edit --level 5")
-	shop(exit.OK, "job pause backup --for 3d -o ndjson").stdout(`"until":`).nowhere("ignore the pause")
+	shop(exit.OK, "job pause backup --for 3d -o ndjson").stdout(`"until":`)
 	shop(exit.OK, "job delete backup --yes")
 	startInShop(t, s.URL(), crontab, "exit 7").exits(7)
 }
@@ -64,7 +63,7 @@ func TestCronSkipsOverlapsAndRetries(t *testing.T) {
 	s := natstest.Start(t)
 	command(t, "cron", "-k", "shop", "-s", s.URL(), "--overlap", "skip", "--attempts", "2", "--backoff", "10ms", "@every 3s", "sync",
 		"--", "sh", "-c", `grep -q slept "$FABRIC_NOTE" || { echo slept >"$FABRIC_NOTE"; sleep 3; exit 3; }`).start()
-	untilPrinted(t, `exit code 3; retry after 0s\n.* skipped: .*\n.* 1 +0  ok`, "cron", "sync", "-k", "shop", "-s", s.URL())
+	untilPrinted(t, `exit code 3; retry after 0s\n.* skipped: .*\n.* 1 +0  ok`, "job", "show", "sync", "-k", "shop", "-s", s.URL())
 }
 
 func TestRetryFlagsAreChecked(t *testing.T) {

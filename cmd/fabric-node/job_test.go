@@ -33,13 +33,10 @@ func TestJobDelete(t *testing.T) {
 	for name, result := range map[string]error{"monthly": nil, "retired": errors.New("disk full")} {
 		_, _ = must(election.New(node, election.Config{Name: name})).Once(t.Context(), time.Hour, func(context.Context, *election.Term) error { return result })
 	}
-	if now, old := shop(exit.OK, "job ls").stdout("retired", "disk full").out, shop(exit.OK, "cron").out; now != old {
-		t.Errorf("job list prints\n%s\nand cron prints\n%s", now, old)
-	}
+	shop(exit.OK, "job ls").stdout("retired", "disk full")
 	for _, verb := range []string{"show", "run", "cancel", "delete"} {
 		shop(exit.NotFound, "job "+verb+" retierd").stderr("did you mean retired?", "fabric-node job list -k shop")
 	}
-	shop(exit.OK, "cron retierd").stderr("did you mean retired?")
 	shop(exit.NotFound, "job cancel retired").stderr("not running")
 	shop(exit.Usage, "job delete retired").stderr("--yes")
 	shop(exit.OK, "job delete retired --dry-run").stdout("would delete job retired")

@@ -36,12 +36,7 @@ func reopen(file *os.File) (*os.File, error) {
 }
 
 // ownExecutable returns a path to this program. It stays valid when an upgrade replaces the file.
-func ownExecutable() (string, error) {
-	if _, err := os.Stat("/proc/self/exe"); err != nil {
-		return os.Executable()
-	}
-	return "/proc/self/exe", nil
-}
+func ownExecutable() (string, error) { return "/proc/self/exe", nil }
 
 // setProcessName sets the name that top shows, and that pkill and killall match.
 func setProcessName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cmdtest"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -105,4 +106,38 @@ func TestStopSignalContinuesAPausedCommand(t *testing.T) {
 	natstest.Check(t, syscall.Kill(parent, syscall.SIGSTOP))
 	r.handOver()
 	r.expect("parent USR1")
+}
+
+// A script that exits with 0 at any signal has not necessarily done its work.
+func TestZeroAfterSIGTERMIsNotDone(t *testing.T) {
+	natstest.Medium(t)
+	const terminated = exit.Signal + int(syscall.SIGTERM)
+	shutdown := func(r *testRun) { r.shutdown() }
+
+	for name, tt := range map[string]struct {
+		request       func(*testRun)
+		stopSignal    syscall.Signal
+		zeroMeansDone bool
+		want          int
+	}{
+		"a shutdown":                      {request: shutdown, zeroMeansDone: true, want: terminated},
+		"a handover":                      {request: (*testRun).handOver, zeroMeansDone: true, want: terminated},
+		"a lost lease":                    {request: (*testRun).lose, zeroMeansDone: true, want: terminated},
+		"a shutdown with a stop signal":   {request: shutdown, stopSignal: syscall.SIGTERM, zeroMeansDone: true, want: exit.OK},
+		"a lost lease with a stop signal": {request: (*testRun).lose, stopSignal: syscall.SIGTERM, zeroMeansDone: true, want: terminated},
+		"a shutdown of a service":         {request: shutdown, want: exit.OK},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			spec := Spec{Grace: Grace{Finish: long, Loss: long, StopSignal: tt.stopSignal}, ZeroMeansDone: tt.zeroMeansDone}
+			r := start(t, spec, `trap 'exit 0' TERM; echo started; while :; do sleep 0.05; done`)
+			r.line()
+
+			tt.request(r)
+
+			if got := r.result().Code; got != tt.want {
+				t.Errorf("the exit code is %d, want %d", got, tt.want)
+			}
+		})
+	}
 }
