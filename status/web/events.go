@@ -37,6 +37,7 @@ type viewer struct {
 	nextEvent    uint64 // the running number of the next history event
 	historyFrom  time.Time
 	historySent  bool
+	noRecorder   bool // as it was last sent
 	// acceptsPatches is set if the client has asked for a snapshotPatch in place of a snapshotDiff.
 	// A tab that stays open during an upgrade keeps its script, which may not know patches.
 	acceptsPatches bool
@@ -117,7 +118,11 @@ func (v *viewer) sendSnapshot(s statuswatch.Snapshot) error {
 	if s.Outage == nil {
 		return nil
 	}
-	return v.send("away", marshal(outageEvent{s.Outage.Since.UTC(), outageReason(s.Outage.Err), v.page.pid(), outageProblem(s.Outage.Err)}))
+	event := outageEvent{Since: s.Outage.Since.UTC(), Reason: outageReason(s.Outage.Err), PID: v.page.pid()}
+	if problem := outageProblem(s.Outage.Err); problem != nil {
+		event.Problem = new(v.page.completeProblem(*problem))
+	}
+	return v.send("away", marshal(event))
 }
 
 // An outageEvent tells viewers since when the fabric cannot be read, and why.
@@ -161,7 +166,7 @@ func outageReason(err error) string {
 // sendHistory sends the events that the viewer lacks, or the whole history if it was reset.
 func (v *viewer) sendHistory(h statuswatch.History) error {
 	end := h.First + uint64(len(h.Events))
-	if v.historySent && v.nextEvent >= h.First && v.historyFrom.Equal(h.From) {
+	if v.historySent && v.nextEvent >= h.First && v.historyFrom.Equal(h.From) && v.noRecorder == h.NoRecorder {
 		if v.nextEvent == end {
 			return nil
 		}
@@ -174,11 +179,12 @@ func (v *viewer) sendHistory(h statuswatch.History) error {
 		events = []status.Event{}
 	}
 	v.historySent, v.nextEvent, v.historyFrom = true, end, h.From
+	v.noRecorder = h.NoRecorder
 	return v.send("past", marshal(struct {
 		From     time.Time      `json:"from"`
 		Recorded bool           `json:"recorded"`
 		Events   []status.Event `json:"events"`
-	}{h.From, h.Recorded, events}))
+	}{h.From, !h.NoRecorder, events}))
 }
 
 // awaitSnapshot waits for a snapshot that includes the members' vitals.
@@ -204,6 +210,28 @@ func (p *Page) awaitSnapshot(ctx context.Context) (*status.Fabric, error) {
 	}
 }
 
+// pastSnapshot returns the snapshot of a past moment. Its Unread includes the parts that are never
+// recorded, so that they do not seem to have been empty.
+func (p *Page) pastSnapshot(ctx context.Context, moment time.Time) (*status.Fabric, error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	f, err := p.watcher.At(ctx, moment)
+	switch {
+	case errors.Is(err, status.ErrNoHistory):
+		return nil, err
+	case errors.Is(err, fabric.ErrPermission):
+		return nil, errors.New("this process has no permission to read the history")
+	case err != nil:
+		p.cfg.Logger.Debug("cannot read the history", "err", err)
+		return nil, errors.New(outageReason(err))
+	}
+
+	for _, part := range []string{"jobs", "consumer groups", "locks", "mail"} {
+		f.Unread = append(f.Unread, status.Unread{Part: part, Reason: "the history does not record them"})
+	}
+	return f, nil
+}
+
 // requestedSnapshot returns the current snapshot, or the one for the query parameter at. If there is none,
 // it writes an error response and returns nil.
 func (p *Page) requestedSnapshot(w http.ResponseWriter, r *http.Request) *status.Fabric {
@@ -217,9 +245,7 @@ func (p *Page) requestedSnapshot(w http.ResponseWriter, r *http.Request) *status
 			http.Error(w, "at must be a time in RFC 3339, such as 2026-12-21T14:42:07Z", http.StatusBadRequest)
 			return nil
 		}
-		ctx, cancel := context.WithTimeout(r.Context(), readTimeout)
-		defer cancel()
-		f, err = p.watcher.At(ctx, moment)
+		f, err = p.pastSnapshot(r.Context(), moment)
 	}
 	switch {
 	case errors.Is(err, status.ErrNoHistory):
@@ -227,7 +253,7 @@ func (p *Page) requestedSnapshot(w http.ResponseWriter, r *http.Request) *status
 	case err != nil:
 		http.Error(w, stripControls(err.Error()), http.StatusServiceUnavailable)
 	default:
-		return f
+		return p.completeProblems(f)
 	}
 	return nil
 }
@@ -262,6 +288,9 @@ func (p *Page) serveText(w http.ResponseWriter, r *http.Request) {
 		if cause.Fix != "" {
 			fmt.Fprintf(t, "  fix: %s\n", stripControls(cause.Fix))
 		}
+	}
+	for _, u := range f.Unread {
+		fmt.Fprintf(t, "cannot show the %s: %s\n", stripControls(u.Part), stripControls(u.Reason))
 	}
 	for _, e := range f.Elections {
 		if !e.Job && !e.Seat {

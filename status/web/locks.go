@@ -2,7 +2,9 @@ package web
 
 import (
 	"context"
+	"errors"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -30,6 +32,9 @@ func (l *lockList) read(ctx context.Context, cfg status.Config) ([]byte, error) 
 	f, err := status.Read(ctx, cfg)
 	if err != nil {
 		return nil, err
+	}
+	if i := slices.IndexFunc(f.Unread, func(u status.Unread) bool { return u.Part == "locks" }); i >= 0 {
+		return nil, errors.New(f.Unread[i].Reason) // an empty list would deny the locks that are held
 	}
 	l.json, l.readAt = marshal(f.Locks), time.Now()
 	return l.json, nil

@@ -49,6 +49,9 @@ type Config struct {
 	// viewer leaves, or an hour later if the fabric has no recorder, so that a returning viewer sees the
 	// last hour.
 	Always bool
+	// CompleteAdvice, if set, rewrites the Fix and Next of each problem. Their commands name only
+	// the fabric, so use it to add the flags with which the viewers reach its servers.
+	CompleteAdvice func(text string) string
 	// Logger gets state changes and swallowed errors. By default, only warnings and errors are
 	// logged, to [slog.Default].
 	Logger *slog.Logger
@@ -92,6 +95,28 @@ func New(ctx context.Context, cfg Config) (*Page, error) {
 // Close stops the dashboard and waits for its goroutines to exit. Requests that are in flight return soon
 // after.
 func (p *Page) Close() { p.watcher.Close() }
+
+// completeProblem returns problem with the advice that viewers get.
+func (p *Page) completeProblem(problem status.Problem) status.Problem {
+	if complete := p.cfg.CompleteAdvice; complete != nil {
+		problem.Fix = complete(problem.Fix)
+		problem.Next = complete(problem.Next)
+	}
+	return problem
+}
+
+// completeProblems returns a shallow copy of f, with the advice that viewers get. f may be nil.
+func (p *Page) completeProblems(f *status.Fabric) *status.Fabric {
+	if f == nil {
+		return nil
+	}
+	completed := *f
+	completed.Problems = make([]status.Problem, len(f.Problems))
+	for i, problem := range f.Problems {
+		completed.Problems[i] = p.completeProblem(problem)
+	}
+	return &completed
+}
 
 func cspHash(text string) string {
 	sum := sha256.Sum256([]byte(text))

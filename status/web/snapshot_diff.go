@@ -32,6 +32,7 @@ func (p *Page) encode(s statuswatch.Snapshot) encodedSnapshot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.encoded.number != s.Number {
+		s.Fabric = p.completeProblems(s.Fabric)
 		p.encoded = encodedSnapshot{number: s.Number, full: sync.OnceValue(func() []byte { return marshal(s.Fabric) })}
 		if s.Previous != nil {
 			p.encoded.diff = sync.OnceValue(func() []byte { return marshal(diffSnapshots(s.Previous, s.Fabric)) })

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/base/pause"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -17,7 +18,8 @@ const (
 	// maxStoredObjects limits the snapshots that are kept while no recorder is known. It counts the
 	// members, elections and groups in all of them together, and corresponds to about 50 MB.
 	maxStoredObjects = 50_000
-	// recorderPollInterval is how often a watcher checks whether a recorder has been created.
+	// recorderPollInterval is how often a watcher checks whether a recorder has been created, while
+	// no member joins.
 	recorderPollInterval = 5 * time.Minute
 	// maxRecorderMisses is how many times a watcher retries, once a second, when a known recorder stops
 	// responding. The recorder has no responder while the servers start.
@@ -29,8 +31,11 @@ const (
 type History struct {
 	From     time.Time // the history is complete from this time on
 	Recorded bool
-	Events   []status.Event // the oldest first; never modified
-	First    uint64         // the running number of Events[0]
+	// NoRecorder says that the watcher has looked for a recorder in vain. Until it has looked,
+	// neither this nor Recorded is set.
+	NoRecorder bool
+	Events     []status.Event // the oldest first; never modified
+	First      uint64         // the running number of Events[0]
 
 	snapshots []*status.Fabric
 }
@@ -59,18 +64,55 @@ func (h History) Span(end time.Time) time.Duration {
 
 // followRecorder keeps the history up to date from the recorder until ctx is canceled.
 func (w *Watcher) followRecorder(ctx context.Context) {
+	wait := recorderPollInterval
 	for ctx.Err() == nil {
+		before := w.current.Get().Fabric
 		err := w.loadAndFollow(ctx, time.Now().Add(-Window))
 		if errors.Is(err, status.ErrNoHistory) {
 			w.recorderMisses++
 			if !w.history.Get().Recorded || w.recorderMisses > maxRecorderMisses {
-				w.history.Update(func(h History) (History, bool) { return h.reset(), h.Recorded }) // recordLocally takes over
-				pause.For(ctx, recorderPollInterval)
+				w.noteMissingRecorder()
+				// The first process creates the recorder, but perhaps only after it has become visible.
+				if w.awaitJoin(ctx, before, wait) {
+					wait = retryDelay
+				} else {
+					wait = min(4*wait, recorderPollInterval)
+				}
 				continue
 			}
 		}
 		w.cfg.Logger.Debug("cannot read the history", "err", err)
 		pause.For(ctx, retryDelay)
+	}
+}
+
+// noteMissingRecorder lets recordLocally take over.
+func (w *Watcher) noteMissingRecorder() {
+	w.history.Update(func(h History) (History, bool) {
+		changed := !h.NoRecorder
+		if h.Recorded {
+			h = h.reset()
+		}
+		h.NoRecorder = true
+		return h, changed
+	})
+}
+
+// awaitJoin waits until the fabric's bucket or its list of members differs from that of before,
+// which may be nil. It reports false if the timeout passes first, or ctx is done.
+func (w *Watcher) awaitJoin(ctx context.Context, before *status.Fabric, timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for {
+		now, changed := w.current.Load()
+		if f := now.Fabric; f != nil && (before == nil || f.Level != before.Level || f.Epoch != before.Epoch) {
+			return true
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return false
+		}
 	}
 }
 
@@ -130,7 +172,9 @@ func (w *Watcher) recordLocally(before, now *status.Fabric) {
 			return h, false
 		}
 		if before == nil && len(h.snapshots) > 0 && now.Time.Sub(h.snapshots[len(h.snapshots)-1].Time) > lingerDelay {
+			noRecorder := h.NoRecorder
 			h = h.reset() // the watcher was paused, so the history has a hole
+			h.NoRecorder = noRecorder
 		}
 		if h.From.IsZero() {
 			h.From = now.Time
@@ -140,7 +184,9 @@ func (w *Watcher) recordLocally(before, now *status.Fabric) {
 		}
 		var events []status.Event
 		if before != nil {
-			if events = diffEvents(before, now); len(events) == 0 && before.Epoch == now.Epoch && slices.EqualFunc(before.Groups, now.Groups, sameGroup) {
+			events = diffEvents(before, now)
+			sameWork := slices.EqualFunc(before.Groups, now.Groups, sameGroup) && slices.EqualFunc(before.Limits, now.Limits, sameLimit)
+			if len(events) == 0 && before.Epoch == now.Epoch && sameWork {
 				return h, false
 			}
 		}
@@ -161,6 +207,10 @@ func (w *Watcher) recordLocally(before, now *status.Fabric) {
 
 func sameGroup(a, b status.Group) bool { return a.Name == b.Name && a.Epoch == b.Epoch }
 
+func sameLimit(a, b status.Limit) bool {
+	return a.Name == b.Name && slices.EqualFunc(a.Seats, b.Seats, func(x, y status.Seat) bool { return x.PID == y.PID })
+}
+
 // At returns the state of the fabric at a past moment.
 //
 // A watcher looks for a recorder only while it has viewers. Until it has found one, At prefers the
@@ -168,12 +218,13 @@ func sameGroup(a, b status.Group) bool { return a.Name == b.Name && a.Epoch == b
 func (w *Watcher) At(ctx context.Context, moment time.Time) (*status.Fabric, error) {
 	h := w.history.Get()
 	if h.Recorded {
-		return status.At(ctx, moment, w.cfg.Fabric)
+		return w.recordedAt(ctx, moment)
 	}
 	for _, f := range slices.Backward(h.snapshots) {
 		if !f.Time.After(moment) {
 			then := *f
 			then.Time, then.Mail, then.Problems, then.DeadLetters = moment, []status.Mail{}, []status.Problem{}, 0
+			then.Jobs, then.Streams, then.Unread = []status.Job{}, []status.Stream{}, nil // they change between the kept snapshots
 			then.Locks = status.Locks{Busiest: []status.Lock{}}
 			then.Members = slices.Clone(f.Members)
 			for i := range then.Members {
@@ -183,6 +234,18 @@ func (w *Watcher) At(ctx context.Context, moment time.Time) (*status.Fabric, err
 		}
 	}
 	return status.At(ctx, moment, w.cfg.Fabric)
+}
+
+// recordedAt is At for a fabric that is known to have a recorder.
+func (w *Watcher) recordedAt(ctx context.Context, moment time.Time) (*status.Fabric, error) {
+	if outage := w.current.Get().Outage; outage != nil {
+		return nil, outage.Err
+	}
+	f, err := status.At(ctx, moment, w.cfg.Fabric)
+	if errors.Is(err, status.ErrNoHistory) && !errors.Is(err, kv.ErrNotRecorded) { // as while the servers start
+		return nil, errors.New("the recorder does not respond")
+	}
+	return f, err
 }
 
 // diffEvents derives events from the differences between two snapshots.

@@ -31,3 +31,14 @@ func TestLargeSnapshotsShortenTheHistory(t *testing.T) {
 		}
 	}
 }
+
+// Jobs change between the snapshots that are kept without a recorder, so those do not know them.
+func TestPastSnapshotHasNoJobsOfAnotherMoment(t *testing.T) {
+	var w Watcher
+	w.recordLocally(nil, &status.Fabric{Time: time.Unix(1, 0), Jobs: []status.Job{{Name: "backup", Result: status.NotRunYet}}})
+
+	f, err := w.At(t.Context(), time.Unix(2, 0))
+	if err != nil || len(f.Jobs) != 0 {
+		t.Errorf("At = %+v, %v, want no jobs", f, err)
+	}
+}

@@ -5,17 +5,20 @@ const minute = 60e3, hour = 3600e3
 // maxListed is how many members a table or a legend shows by default.
 const maxListed = 40
 
+// What the page has to fetch is a part: { loading: true }, { value }, or { reason } if it is not available. A part is
+// replaced as a whole, so that the page never shows one moment's data for another.
+const loading = { loading: true }
+
 const state = {
   current: null, // the latest Fabric
   outage: null, // { since, reason, pid, problem } while the dashboard's server cannot reach NATS
   disconnectedAt: null, // when the browser lost its connection to that server
   clockOffset: 0, // the server's clock minus the browser's
-  allLocks: null, // every lock, while the user searches or has expanded the locks; see refreshAllLocks
+  allLocks: null, // a part with every lock, while the user searches or has expanded the locks; see refreshAllLocks
   history: { from: 0, recorded: true, events: [] },
 
   pastTime: null, // the past moment that is shown; null for the live view
-  pastFabric: null, // the Fabric at that moment
-  pastUnknown: false, // that moment was not recorded
+  past: null, // a part with the Fabric at that moment; see showPast
   timelineEnd: 0, // the end of the timeline, which is frozen while a past moment is shown
 
   selected: null, // the PID of the highlighted member
@@ -24,7 +27,9 @@ const state = {
 }
 
 const serverNow = () => Date.now() + state.clockOffset
-const shownFabric = () => state.pastTime ? state.pastFabric ?? state.current : state.current
+
+// shownFabric returns the Fabric of the shown moment, or nothing if that is not known.
+const shownFabric = () => state.pastTime ? state.past.value : state.current
 
 // staleSince returns the time since which no updates have arrived, or null while the dashboard is live.
 function staleSince() {
@@ -32,12 +37,16 @@ function staleSince() {
   return state.outage ? Date.parse(state.outage.since) : null
 }
 
+// isUnread reports whether a part of f is empty only because it could not be read.
+const isUnread = (f, part) => Boolean(f.unread?.some(u => u.part === part))
+
 // serviceElections returns the elections other than those of jobs and slots.
 const serviceElections = f => f.elections.filter(e => !e.job && !e.seat)
 
 // needsLeader is false for an election that is no service and whose last leader resigned, as after a one-off command.
 const needsLeader = e => Boolean(e.pid || e.service || e.lost || e.foreign)
 
+const formatList = items => new Intl.ListFormat('en-GB').format(items)
 const formatNumber = n => n.toLocaleString('en')
 const plural = (n, one, many = one + 's') => `${formatNumber(n)} ${n === 1 ? one : many}`
 

@@ -44,9 +44,9 @@ function toggleList(noun) {
   if (!state.expanded.delete(noun)) state.expanded.add(noun)
 }
 
-// renderSearch shows the search field once there is enough to search, and says if nothing matches. It runs after the lists.
+// renderSearch says if nothing matches the search, as far as that is known. It runs after the lists.
 function renderSearch(f) {
-  const objects = f.members.length + serviceElections(f).length + f.groups.length + f.jobs.length + f.locks.names + (f.limits?.length ?? 0)
-  $('find').hidden = objects <= 12 && !$('find').value
-  $('no-match').hidden = !searchWords().length || [...document.querySelectorAll('section')].some(s => !s.hidden)
+  const hasMatches = [...document.querySelectorAll('section:not(#past)')].some(s => !s.hidden)
+  $('no-match').hidden = !f || !searchWords().length || hasMatches
+  $('no-match').textContent = f?.unread?.length ? 'Nothing matches in the parts that can be shown.' : 'Nothing matches the search.'
 }

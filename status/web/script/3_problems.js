@@ -50,6 +50,9 @@ function outageTexts(f) {
   return [`${who} has not reached NATS`, `If the members cannot reach NATS either, their leases ${verb} by ${formatTime(expiry, true)}${effect}.`]
 }
 
+const neverJoined = f => !f.epoch && !f.elections.length && !f.jobs.length && !f.locks.names
+const mistypedHint = 'If you expected members, check the names of the fabric and the environment.'
+
 // liveHeadline summarizes the problems. Nothing else decides it, so that it always agrees with status and doctor.
 // It returns the headline's text and style, the details to show below it, and the problems that remain to be listed.
 function liveHeadline(f, causes) {
@@ -60,12 +63,13 @@ function liveHeadline(f, causes) {
   }
   if (first) return { text: `${causes.length} problems need attention`, style: 'is-warn', listed: causes }
   if (f.unread?.length) return { text: 'Part of the status is unavailable', style: 'is-empty', listed: [] }
+  if (neverJoined(f)) return { text: `No member has ever joined ${f.cluster}/${f.env}`, style: 'is-empty', details: [mistypedHint], listed: [] }
   if (!f.members.length && !f.jobs.length) return { text: 'No problems', style: 'is-empty', listed: [] }
   return { text: 'All is well', style: 'is-well', listed: [] }
 }
 
-// headlineOf is liveHeadline, except while the data is stale or from the past. freshness is the text in the corner.
-function headlineOf(f, causes) {
+// currentHeadline is liveHeadline, except while the data is stale. freshness is the text in the corner.
+function currentHeadline(f, causes) {
   const cause = !state.disconnectedAt && state.outage?.problem
   if (cause) return { text: cause.text, style: 'is-away', details: problemDetails({ ...cause, consequences: [] }), listed: causes, freshness: `as of ${formatTime(f.time, true)}` }
   if (staleSince()) {
@@ -73,12 +77,33 @@ function headlineOf(f, causes) {
     const duration = ' for ' + formatDuration(serverNow() - staleSince())
     return { text, duration, style: 'is-away', details: [note], listed: causes, freshness: `as of ${formatTime(f.time, true)}` }
   }
-  if (state.pastTime) {
-    const at = formatTime(state.pastTime, true), past = { details: [linkButton('now', 'Back to now')], freshness: 'not live' }
-    if (state.pastUnknown) return { ...past, text: `No history for ${at}`, style: 'is-away is-then', listed: [] }
-    return { ...past, text: `As it was at ${at}`, style: 'is-then', listed: state.pastFabric ? causes : [] }
-  }
   return { ...liveHeadline(f, causes), freshness: `live, ${formatTime(serverNow(), true)}` }
+}
+
+// pastHeadline says what is known of the past moment. If the present needs attention, it also repeats its headline.
+function pastHeadline(current) {
+  const at = formatTime(state.pastTime, true), { value, reason, notRecorded } = state.past
+  const needsAttention = ['is-bad', 'is-warn', 'is-away'].includes(current.style)
+  const details = [needsAttention ? el('p', current.style === 'is-warn' ? 'full' : 'nobody', `Now: ${current.text}`) : '', backToNowButton()]
+  const past = { style: 'is-then', details, listed: [], freshness: 'not live' }
+  if (value) return { ...past, text: `As it was at ${at}`, listed: rootCauses(value) }
+  if (notRecorded) return { ...past, text: `No history for ${at}` }
+  if (reason) return { ...past, text: `The state at ${at} cannot be read now`, details: [el('p', '', capitalize(reason) + '.'), ...details] }
+  return { ...past, text: `Loading ${at}` }
+}
+
+const backToNowButton = () => el('button', 'more now', 'Back to now')
+
+// unbrokenWords keeps a line from breaking at a hyphen, after which "cron-1 2s ago" would read like 12 s.
+const unbrokenWords = text => text.split(/( )/).map(word => word.includes('-') ? el('span', 'word', word) : word)
+
+// unreadItems names the parts of f that are not available, in one item for each reason.
+function unreadItems(f) {
+  const unread = f?.unread ?? []
+  return [...new Set(unread.map(u => u.reason))].map(reason => {
+    const parts = formatList(unread.filter(u => u.reason === reason).map(u => u.part))
+    return keyed(el('li', 'plain soft', `Cannot show the ${parts}: ${reason}`), 'unread ' + parts)
+  })
 }
 
 function renderTabIcon(style) {
@@ -87,23 +112,26 @@ function renderTabIcon(style) {
   if ($('icon').getAttribute('href') !== icon) $('icon').href = icon
 }
 
-function renderProblems(f) {
-  const causes = rootCauses(f), { text, duration = '', style, details, listed, freshness } = headlineOf(f, causes)
-  document.body.className = style + (state.selected ? ' chosen' : '')
-  document.title = (style === 'is-away' ? '(offline) ' : causes.length ? `(${causes.length}) ` : '') + f.cluster
-  renderTabIcon(style)
+// renderProblems renders the header for the shown moment. The tab's title and icon are always about the present.
+function renderProblems() {
+  const f = state.current, causes = rootCauses(f), current = currentHeadline(f, causes)
+  document.title = (current.style === 'is-away' ? '(offline) ' : causes.length ? `(${causes.length}) ` : '') + f.cluster
+  renderTabIcon(current.style)
+
+  const { text, duration = '', style, details, listed, freshness } = state.pastTime ? pastHeadline(current) : current
+  const selectedIsShown = shownFabric()?.members.some(m => m.pid === state.selected)
+  document.body.className = style + (selectedIsShown ? ' chosen' : '')
   $('fabric').textContent = f.cluster
   $('env').textContent = f.env
   $('beat').textContent = freshness
   // The duration changes every second, so it is hidden from screen readers.
-  patchChildren($('headline'), [el('span', '', text), ...(duration ? [ariaHidden(el('span', '', duration))] : [])])
+  patchChildren($('headline'), [el('span', '', ...unbrokenWords(text)), ...(duration ? [ariaHidden(el('span', '', duration))] : [])])
   $('headline').className = text.length + duration.length > 40 ? 'long' : ''
 
   const items = details ? [keyed(el('li', 'plain', ...details), 'details ' + style)] : []
   for (const p of listed.slice(0, maxListedProblems)) items.push(el('li', p.severity, el('div', '', el('p', '', problemText(p)), ...problemDetails(p))))
   if (listed.length > maxListedProblems) items.push(keyed(el('li', 'plain soft', `and ${listed.length - maxListedProblems} more`), 'more'))
-  for (const u of f.unread ?? []) items.push(keyed(el('li', 'plain soft', `Could not read the ${u.part}: ${u.reason}`), 'unread ' + u.part))
-  patchChildren($('problems'), items)
+  patchChildren($('problems'), [...items, ...unreadItems(shownFabric())])
 }
 
 function renderTotals(f) {
@@ -111,15 +139,15 @@ function renderTotals(f) {
   const count = (n, one, many = one + 's') => add(formatNumber(n), n === 1 ? one : many)
   const ratio = (n, of, label) => add(`${formatNumber(n)} of ${formatNumber(of)}`, label)
 
-  count(f.members.length, 'member')
+  if (!isUnread(f, 'members')) count(f.members.length, 'member')
   const elections = serviceElections(f).filter(needsLeader)
   if (elections.length) ratio(elections.filter(e => e.pid).length, elections.length, 'leaders elected')
   if (f.jobs.length) count(f.jobs.length, 'job')
   const groups = f.groups.filter(g => g.total)
   if (groups.length) ratio(groups.filter(g => g.held === g.total).length, groups.length, 'groups fully assigned')
-  if (!state.pastTime && f.mail.length && !f.unread?.some(u => u.part === 'mail')) {
+  if (f.mail.length && !isUnread(f, 'mail')) {
     count(f.mail.reduce((n, m) => n + m.waiting, 0), 'durable message waiting', 'durable messages waiting')
   }
-  if (!state.pastTime && f.dead_letters) count(f.dead_letters, 'dead letter')
+  if (f.dead_letters) count(f.dead_letters, 'dead letter')
   patchChildren($('sums'), totals)
 }

@@ -95,16 +95,25 @@ async function refreshAllLocks({ locks }) {
     if (allLocksDueAt < Infinity) allLocksDueAt = 0
     return
   }
+  state.allLocks ??= loading
   if (Date.now() < allLocksDueAt) return
   allLocksDueAt = Infinity // until this request has ended
-  state.allLocks = await fetchJSON('locks.json') ?? state.allLocks
+  state.allLocks = await fetchPart('locks.json')
   allLocksDueAt = Date.now() + allLocksInterval
   scheduleRender()
 }
 
+// unlistedLocksNote says why locks are missing that the user has asked for, or returns nothing.
+function unlistedLocksNote() {
+  const all = state.allLocks
+  if (all?.loading) return 'Loading the other locks'
+  if (all?.reason) return `The other locks cannot be read now: ${all.reason}`
+  if (all?.value.uncounted) return `${plural(all.value.uncounted, 'further lock')} cannot be listed, because there are too many`
+}
+
 function renderLocks(f) {
   refreshAllLocks(f)
-  const locks = state.allLocks ?? f.locks, names = locks.names + (locks.uncounted ?? 0), troubled = namesWithProblems(f)
+  const locks = state.allLocks?.value ?? f.locks, names = locks.names + (locks.uncounted ?? 0), troubled = namesWithProblems(f)
   const listed = shortList(locks.busiest, {
     noun: 'locks', limit: maxListedLocks, textsOf: l => [l.name, ...l.holders.map(h => h.pid), ...l.next], priority: l => troubled.has(l.name),
     unlisted: searchWords().length ? 0 : names - locks.busiest.length,
@@ -116,7 +125,8 @@ function renderLocks(f) {
     td('wide tight', formatAge(l.holders[0]?.since)),
     td('num', formatNumber(l.waiting)),
     td('wide', l.next.length ? memberLabel(l.next[0]) : '')), l.name)
-  renderTable('locks', tableRows(listed, row))
+  const note = unlistedLocksNote()
+  renderTable('locks', [...tableRows(listed, row), ...(note ? [noteRow('unlisted locks', note)] : [])])
   $('lock-totals').textContent = `${formatNumber(names)} in use, ${plural(locks.waiting, 'waiter')}` +
     (names > locks.busiest.length ? `; the busiest are listed` : '')
 }
@@ -168,7 +178,9 @@ function departureRow(d) {
 // memberRows returns the members, and then those that have departed. In a list that has to be cut off, the members come
 // first that have problems or lead. A shorter one keeps the order of the names.
 function memberRows(f) {
-  if (!f.members.length && !f.gone.length && !searchWords().length) return [keyed(el('tr', '', td('soft', 'No members.')), 'none')]
+  if (!f.members.length && !f.gone.length && !searchWords().length) {
+    return [keyed(el('tr', '', td('soft', isUnread(f, 'members') ? 'The members are not known.' : 'No members.')), 'none')]
+  }
   const troubled = namesWithProblems(f), long = f.members.length > maxListed && !state.expanded.has('members')
   const priority = m => (m.pid === state.selected) * 8 + (troubled.has(m.pid) || m.silent || inboxFill(m) > .6) * 4 + (m.mail > 0) * 2 + (m.leads.length > 0)
   const members = shortList(f.members, {

@@ -80,7 +80,7 @@ function renderTimeline() {
   const changed = new Set(state.history.events.filter(e => e.type === 'leader').map(e => e.name))
   const elections = serviceElections(state.current).filter(needsLeader).sort((a, b) => changed.has(b.name) - changed.has(a.name))
   const shown = state.expanded.has('tracks') ? elections : elections.slice(0, maxTimelineElections)
-  for (const e of shown) addRow('of ' + e.name, e.name, el('div', 'track', ...leaderTrack(e, axis)))
+  for (const e of shown) addRow('of ' + e.name, withProps(el('span', '', e.name), { title: e.name }), el('div', 'track', ...leaderTrack(e, axis)))
   addRow('members', 'members', el('div', 'track', ...memberTrack(axis)))
   addRow('axis', shown.length < elections.length ? listButton('tracks', `${elections.length - shown.length} more`) : '', axisLabels(axis))
 
@@ -89,16 +89,21 @@ function renderTimeline() {
   slider.style.gridArea = `1 / 2 / ${rows} / 3`
   $('timeline').style.setProperty('--high', (rows - 1) * 29 + 'px')
   patchChildren($('timeline'), [...cells, slider])
-  if (!state.pastTime) withProps(slider, { min: -axis.length / 1000, step: Math.max(1, axis.length / 720e3) })
+  // The step must divide a minute. Otherwise the slider cannot reach 0, which is the live view.
+  if (!state.pastTime) withProps(slider, { min: -axis.length / 1000, step: Math.ceil(axis.length / (12 * minute)) })
   $('reach').textContent = axis.length < hour ? `Last ${axis.length / minute} minutes` : 'Last hour'
 
   const at = state.pastTime ?? axis.to
-  const leaders = shown.map(e => `, ${e.name}: ${leaderPeriods(e, axis.from, axis.to).findLast(p => p.from <= at)?.pid ?? 'no leader'}`)
+  const leaders = shown.map(e => {
+    const pid = leaderPeriods(e, axis.from, axis.to).findLast(p => p.from <= at)?.pid
+    return pid === undefined ? '' : `, ${e.name}: ${pid ?? 'no leader'}`
+  })
   const position = state.pastTime ? `at ${formatTime(at, true)}${leaders.join('')}` : 'now'
   if (slider.ariaValueText !== position) slider.ariaValueText = position
-  const incomplete = !state.history.recorded && state.history.from > axis.from
+  const incomplete = !state.history.recorded && state.history.from > axis.from && !neverJoined(state.current)
   $('hint').textContent = (state.pastTime ? position : 'drag the marker to go back in time') +
     (incomplete ? `. The fabric has no recorder, so the history begins at ${formatTime(state.history.from, true)}.` : '')
+  $('back').hidden = !state.pastTime
 }
 
 // collapseBursts replaces more than three members that joined, left or failed in quick succession by one event.

@@ -5,24 +5,38 @@ let pendingFrame = 0, renderedAt = 0
 function render() {
   pendingFrame = 0
   renderedAt = Date.now()
-  const f = shownFabric()
-  if (!f) {
+  if (!state.current) {
     renderWithoutData()
     return
   }
+  const f = shownFabric(), timelineTop = $('timeline').getBoundingClientRect().top
+  if (!state.pastTime && !f.members.some(m => m.pid === state.selected)) state.selected = null
   assignColors(state.current)
-  renderProblems(f)
+  renderProblems()
+  if (f) renderFabric(f)
+  else hideFabric()
+  $('past').hidden = searchWords().length > 0 && !state.pastTime // so that the matches are next to the search field
+  renderTimeline()
+  renderLog()
+  renderSearch(f)
+  hideClippedLabels()
+  if (state.pastTime && document.activeElement === slider) scrollBy(0, $('timeline').getBoundingClientRect().top - timelineTop)
+}
+
+function renderFabric(f) {
   renderTotals(f)
   renderLeadersAndGroups(f)
   renderTable('jobs', jobRows(f))
   renderTable('streams', consumerRows(f))
   renderLocks(f)
-  $('past').hidden = searchWords().length > 0 // so that the matches are next to the search field
-  renderTimeline()
-  renderLog()
   renderTable('rows', memberRows(f))
-  renderSearch(f)
-  hideClippedLabels()
+}
+
+// hideFabric removes all that describes one moment.
+function hideFabric() {
+  $('work').hidden = true
+  for (const id of ['sums', 'leaders', 'groups']) patchChildren($(id), [])
+  for (const id of ['jobs', 'streams', 'locks', 'rows']) renderTable(id, [])
 }
 
 // renderWithoutData says why the first snapshot has not arrived.
@@ -57,42 +71,6 @@ async function scheduleUpdate() {
 const maxUpdatePause = 2e3
 const sleep = ms => new Promise(resolve => setTimeout(resolve, ms))
 
-// loadPast fetches the state at state.pastTime. Only one request is in flight; if the slider has moved meanwhile, the
-// next request is for its latest position.
-let loadingPast = false
-async function loadPast() {
-  if (loadingPast) return
-  loadingPast = true
-  while (state.pastTime) {
-    const at = state.pastTime, f = at < state.history.from ? null : await fetchJSON('status.json?at=' + encodeURIComponent(new Date(at).toISOString()))
-    state.pastUnknown = !f
-    if (state.pastTime && f) state.pastFabric = f
-    scheduleRender()
-    if (state.pastTime === at) break
-  }
-  loadingPast = false
-}
-
-// fetchJSON returns the value at a path, or null if it is unavailable.
-async function fetchJSON(path) {
-  try {
-    const response = await fetch(path)
-    return response.ok ? await response.json() : null
-  } catch {
-    return null
-  }
-}
-
-// rewindTo shows the state at an offset from the end of the timeline, in negative seconds. 0 returns to the live view.
-function rewindTo(seconds) {
-  if (!state.pastTime) state.timelineEnd = serverNow()
-  state.pastTime = seconds < 0 ? state.timelineEnd + seconds * 1000 : null
-  slider.value = seconds
-  if (!state.pastTime) state.pastFabric = null
-  scheduleRender()
-  loadPast()
-}
-
 function toggleSelection(pid) {
   state.selected = state.selected === pid ? null : pid
   scheduleRender()
@@ -107,7 +85,7 @@ document.addEventListener('click', event => {
   if (!button) return
   if (button.dataset.pid) toggleSelection(button.dataset.pid)
   if (button.dataset.list) toggleList(button.dataset.list)
-  if (button.id === 'now') {
+  if (button.classList.contains('now')) {
     rewindTo(0)
     slider.focus()
   }
@@ -117,7 +95,7 @@ document.addEventListener('click', event => {
 document.addEventListener('keydown', event => {
   if (event.key !== 'Escape') return
   if (state.selected) toggleSelection(state.selected)
-  else if (state.pastTime) rewindTo(0)
+  else rewindTo(0)
 })
 
 // patchByName applies changes to a list that is in the order of its names.
@@ -192,8 +170,8 @@ document.addEventListener('visibilitychange', () => document.hidden ? disconnect
 setInterval(() => {
   if (eventSource && Date.now() - lastEventAt > heartbeatTimeout) handleDisconnect()
   if (document.hidden) return
-  const f = shownFabric()
-  if (f && Date.now() - renderedAt < (staleSince() || f.problems.length ? 2e3 : 10e3)) renderProblems(f)
+  const f = state.current
+  if (f && Date.now() - renderedAt < (staleSince() || f.problems.length ? 2e3 : 10e3)) renderProblems()
   else scheduleRender()
 }, 1000)
 
