@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -109,15 +110,20 @@ func TestPageShowsNoOtherMomentInThePast(t *testing.T) {
 	// The leader is selected when it crashes.
 	b.eval("document.querySelector('#rows button').click()")
 	b.becomes("document.body.className", "chosen")
-	c.campaign(c.join("second"), "payments-reconciler-eu")
+	second := c.join("second")
+	c.campaign(second, "payments-reconciler-eu")
 	c.conns["first"].Close()
 	b.until("#leaders", "second")
-	b.until("#headline", "first failed")
+	b.until("#rows .gone", "first")
 	b.becomes("String(document.body.classList.contains('chosen'))", "false")
 	b.setViewport(1280, 800, "light")
 	if got := b.eval("[...document.querySelectorAll('#leaders span, #timeline > span')].some(e => e.scrollWidth > e.clientWidth)"); got != "false" {
 		t.Error("the election's name is cut off")
 	}
+
+	job := natstest.Must(election.New(second, election.Config{Name: "backup"}))(t)
+	_, _ = job.Once(t.Context(), time.Hour, func(context.Context, *election.Term) error { return errors.New("exit code 4") })
+	b.until("#jobs", "failed")
 
 	// While the moment is loading, and when NATS is unreachable, nothing is known of it.
 	c.link.Cut()
@@ -137,15 +143,20 @@ func TestPageShowsNoOtherMomentInThePast(t *testing.T) {
 	b.until("#headline", "As it was at ")
 	b.until("#leaders", "first")
 	b.until("#problems", "Cannot show the jobs, consumer groups, locks and mail")
-	b.until("#problems", "Now: first failed")
-	b.becomes("document.title", "(1) shop")
+	b.until("#problems", "Now: ")
+	b.becomes(`String(/^\(\d\) shop/.test(document.title))`, "true")
+	if got := b.eval("document.getElementById('jobs').textContent"); got != "" {
+		t.Errorf("the past has the jobs %q, want none", got)
+	}
 	b.pictures("past")
 
 	// The fabric did not exist four minutes ago.
 	b.rewind(4 * time.Minute)
 	b.until("#headline", "No history for ")
 	b.showsNoMoment()
-	b.lacks("no leader, ", ": no leader")
+	if hint := b.until("#hint", "at "); strings.Contains(hint, "no leader") {
+		t.Errorf("the timeline says %q of an election that did not exist", hint)
+	}
 	b.eval("document.getElementById('back').click()")
 	b.until("#leaders", "second")
 }
