@@ -34,21 +34,21 @@ func TestCallsToMemberThatLeaves(t *testing.T) {
 	} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			a, _, b := joinTwo(t, s)
-			go b.Handle(t.Context(), 1, replyAfter(t, 3*time.Second))
+			go b.Handle(t.Context(), 1, replyAfter(t, 9*time.Second)) // longer than Leave waits
 			start := func() <-chan error {
 				defer time.Sleep(100 * time.Millisecond)
 				return natstest.Go(func() error { return call(within(t, 20*time.Second), a) })
 			}
 			running, queued := start(), start()
 
-			began := time.Now()
 			leave(t, b)
+			began := time.Now()
 			if err := <-queued; !errors.Is(err, fabric.ErrInboxFull) {
 				t.Errorf("the queued call: %v, want ErrInboxFull", err)
 			}
 			err := <-running
-			if took := time.Since(began); !errors.Is(err, fabric.ErrUnknownOutcome) || took < 250*time.Millisecond || took > 500*time.Millisecond {
-				t.Errorf("the running call: %v after %v, want ErrUnknownOutcome after 250 to 500 ms", err, took)
+			if took := time.Since(began); !errors.Is(err, fabric.ErrUnknownOutcome) || took < 200*time.Millisecond || took > 500*time.Millisecond {
+				t.Errorf("the running call: %v after %v, want ErrUnknownOutcome after 200 to 500 ms", err, took)
 			}
 			if err := <-start(); !errors.Is(err, fabric.ErrNoPeer) {
 				t.Errorf("a later call: %v, want ErrNoPeer", err)

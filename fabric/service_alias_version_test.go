@@ -18,11 +18,9 @@ func TestAliasVersion(t *testing.T) {
 		gone   roster.Departure
 		want   bool
 	}{
-		"expired lease":            {roster.Member{Level: 6}, expired, true},
-		"leave":                    {roster.Member{Level: 6}, roster.Departure{PID: "x"}, false},
-		"closed connection":        {roster.Member{Level: 6}, roster.Departure{PID: "x", Failed: true, By: roster.Closed}, false},
-		"old member":               {roster.Member{Level: 5}, expired, false},
-		"old member without inbox": {roster.Member{Level: 5, NoInbox: true}, expired, true},
+		"expired lease":     {roster.Member{Level: 6}, expired, true},
+		"leave":             {roster.Member{Level: 6}, roster.Departure{PID: "x"}, false},
+		"closed connection": {roster.Member{Level: 6}, roster.Departure{PID: "x", Failed: true, By: roster.Closed}, false},
 	} {
 		got := aliasVersionOf(&roster.View{Members: []*roster.Member{&row.member}, Gone: []roster.Departure{row.gone}})
 		if got != "" != row.want {

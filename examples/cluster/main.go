@@ -123,7 +123,7 @@ func run(ctx context.Context, cfg embedded.Config, httpAddr string) error {
 	if err != nil {
 		return err
 	}
-	defer node.Leave(context.WithoutCancel(ctx))
+	defer node.Leave(ctx)
 	js, err := node.JetStream(ctx)
 	if err != nil {
 		return err

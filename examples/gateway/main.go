@@ -59,7 +59,7 @@ func run(ctx context.Context, cfg fabric.Config, listener net.Listener) error {
 	if err != nil {
 		return err
 	}
-	defer drain(ctx, node)
+	defer node.Leave(ctx)
 
 	var parts sync.WaitGroup
 	defer parts.Wait()
@@ -67,7 +67,7 @@ func run(ctx context.Context, cfg fabric.Config, listener net.Listener) error {
 	defer fail(nil)
 	g := &gateway{node: node, closing: ctx.Done(), streams: map[string][]chan []byte{}}
 	server := &http.Server{Handler: g.routes(), ReadHeaderTimeout: clientTimeout}
-	// One worker keeps the order.
+	// One worker keeps the order. The last HTTP requests need this handler, so only Leave ends it.
 	go func() { fail(node.Handle(context.WithoutCancel(ctx), 1, g.handle)) }()
 	parts.Go(func() { fail(server.Serve(listener)) })
 	<-ctx.Done()
@@ -78,13 +78,4 @@ func run(ctx context.Context, cfg fabric.Config, listener net.Listener) error {
 		return err
 	}
 	return context.Cause(ctx)
-}
-
-// drain finishes the messages that the node has accepted, ends its handlers, and leaves.
-func drain(ctx context.Context, node *fabric.Node) {
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-	defer cancel()
-	if err := node.Drain(limited); err != nil {
-		log.Print(err)
-	}
 }

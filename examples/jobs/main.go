@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/signal"
 	"strconv"
+	"sync"
 	"syscall"
 	"time"
 
@@ -38,12 +39,14 @@ func run(ctx context.Context, cfg fabric.Config, jobs int) error {
 	if err != nil {
 		return err
 	}
-	defer drain(ctx, node)
+	defer node.Leave(ctx)
 
 	// If Serve fails, Lead returns its error, so that no process runs without doing jobs.
+	var parts sync.WaitGroup
+	defer parts.Wait()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	go func() { fail(node.Serve(context.WithoutCancel(ctx), "resize", 4, resize)) }()
+	parts.Go(func() { fail(node.Serve(ctx, "resize", 4, resize)) })
 
 	// Service and Restart are not set, because nobody needs to lead once all jobs are done.
 	e, err := election.New(node, election.Config{Name: "resize"})
@@ -54,15 +57,6 @@ func run(ctx context.Context, cfg fabric.Config, jobs int) error {
 		log.Printf("%s hands out the jobs", node.PID())
 		return assignJobs(ctx, node, term, jobs)
 	})
-}
-
-// drain finishes the messages that the node has accepted, ends its handlers, and leaves.
-func drain(ctx context.Context, node *fabric.Node) {
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
-	defer cancel()
-	if err := node.Drain(limited); err != nil {
-		log.Print(err)
-	}
 }
 
 // assignJobs sends each job to one of the workers. If the reply is lost, the job is done again.

@@ -71,7 +71,7 @@ func run(ctx context.Context, cfg config, db store, listener net.Listener) error
 	if err != nil {
 		return err
 	}
-	defer node.Leave(context.WithoutCancel(ctx))
+	defer node.Leave(ctx)
 
 	locks, err := lock.New(node, lock.Config{})
 	if err != nil {

@@ -49,7 +49,7 @@ func (s *service) applyPayment(ctx context.Context, m *consume.Message) error {
 	if p.ID == "" || p.Cents <= 0 {
 		return errors.New("a payment needs an id and a positive number of cents")
 	}
-	_, err = s.change(fabric.Held(ctx), id, func(o *order) error { return o.addPayment(p) })
+	_, err = s.change(ctx, id, func(o *order) error { return o.addPayment(p) })
 	if errors.Is(err, errDuplicatePayment) {
 		return nil
 	}
@@ -63,7 +63,7 @@ func createPaymentStream(ctx context.Context, cfg fabric.Config) error {
 	if err != nil {
 		return err
 	}
-	defer node.Leave(context.WithoutCancel(ctx))
+	defer node.Leave(ctx)
 	js, err := node.JetStream(ctx)
 	if err != nil {
 		return err

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/election"
-	"github.com/natsfabric/natsfabric/fabric"
 )
 
 // sweep expires the orders that were not paid in time. If it fails, Each logs and records the error, and the next
@@ -23,10 +22,10 @@ func (s *service) sweep(ctx context.Context, _ *election.Term, _ time.Time) erro
 		return err
 	}
 	for _, id := range ids {
-		if ctx.Err() != nil { // asked to finish: another replica resumes the sweep
+		if ctx.Err() != nil { // out of time in a shutdown: another replica resumes the sweep
 			return context.Cause(ctx)
 		}
-		_, err := s.change(fabric.Held(ctx), id, (*order).expire)
+		_, err := s.change(ctx, id, (*order).expire)
 		switch {
 		case err == nil:
 			slog.Info("order has expired", "order", id)

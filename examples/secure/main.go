@@ -16,7 +16,6 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
-	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -50,24 +49,11 @@ func run(ctx context.Context, url, ca, name, password string) error {
 	if err != nil {
 		return err
 	}
-	defer drain(ctx, node)
+	defer node.Leave(ctx)
 
 	greet := func(_ context.Context, m *fabric.Message) ([]byte, error) {
 		// The server's permissions guarantee From.
 		return fmt.Appendf(nil, "hello %s, said %s", m.From, name), nil
 	}
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	go func() { fail(node.Handle(context.WithoutCancel(ctx), 4, greet)) }()
-	<-ctx.Done()
-	return context.Cause(ctx)
-}
-
-// drain finishes the messages that the node has accepted, ends its handlers, and leaves.
-func drain(ctx context.Context, node *fabric.Node) {
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
-	defer cancel()
-	if err := node.Drain(limited); err != nil {
-		log.Print(err)
-	}
+	return node.Handle(ctx, 4, greet)
 }

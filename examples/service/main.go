@@ -7,7 +7,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +15,8 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/fabric/login"
@@ -31,37 +32,18 @@ func main() {
 }
 
 // serve handles requests until ctx is canceled, and then finishes those that have already arrived.
-func serve(ctx context.Context, cfg fabric.Config, handle func(context.Context, *fabric.Message) ([]byte, error)) (err error) {
+func serve(ctx context.Context, cfg fabric.Config, handle func(context.Context, *fabric.Message) ([]byte, error)) error {
 	node, err := fabric.Join(ctx, cfg)
 	if err != nil {
 		return err
 	}
 	log.Printf("%s serves greet", node.PID())
-	defer func() { err = cmp.Or(drain(ctx, node), err) }()
+	defer node.Leave(ctx)
 
-	// A signal does not cancel the handlers, but an error of Serve or Handle ends the program.
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	go func() { fail(node.Serve(context.WithoutCancel(ctx), "greet", 8, handle)) }()
-	go func() { fail(node.Handle(context.WithoutCancel(ctx), 8, handle)) }()
-	<-ctx.Done()
-	return context.Cause(ctx)
-}
-
-// drain finishes the messages that the node has accepted, ends its handlers, and leaves. It fails
-// only if some of them were not handled.
-func drain(ctx context.Context, node *fabric.Node) error {
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
-	defer cancel()
-	err := node.Drain(limited)
-	var lost *fabric.DrainError
-	if errors.As(err, &lost) && lost.Unhandled > 0 {
-		return err
-	}
-	if err != nil {
-		log.Print(err)
-	}
-	return nil
+	parts, ctx := errgroup.WithContext(ctx)
+	parts.Go(func() error { return node.Serve(ctx, "greet", 8, handle) })
+	parts.Go(func() error { return node.Handle(ctx, 8, handle) })
+	return parts.Wait()
 }
 
 // greet handles one request.

@@ -89,7 +89,7 @@ func TestStopWhileNATSIsDown(t *testing.T) {
 	})
 }
 
-func TestStopFailsIfMessagesAreLeft(t *testing.T) {
+func TestSendersLearnOfUnfinishedMessages(t *testing.T) {
 	fabrictest.FakeTime(t, func(t *testing.T) {
 		f := fabrictest.New(t)
 		caller := f.Join("caller")
@@ -105,9 +105,10 @@ func TestStopFailsIfMessagesAreLeft(t *testing.T) {
 		sendReliable(t, caller, 30)
 
 		cancel()
-		err := <-ended
-		if _, ok := errors.AsType[*fabric.DrainError](err); !ok || errors.Is(err, context.Canceled) {
-			t.Errorf("serve = %v, want a DrainError instead of the cause of its context", err)
+		<-ended
+		time.Sleep(time.Second)
+		if got := caller.Stats().Undeliverable; got != 30 {
+			t.Errorf("the sender has learned of %d unfinished messages, want 30", got)
 		}
 	})
 }

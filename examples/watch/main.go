@@ -40,7 +40,7 @@ func watch(ctx context.Context, nats, cluster string, w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	defer node.Leave(context.WithoutCancel(ctx))
+	defer node.Leave(ctx)
 	for c, err := range node.Changes(ctx) {
 		switch {
 		case ctx.Err() != nil:

@@ -113,7 +113,7 @@ func ExampleFabric_Config() {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer node.Leave(context.WithoutCancel(ctx))
+	defer node.Leave(ctx)
 	fmt.Println(node.PID(), "has joined", node.Cluster())
 	// Output: web-1 has joined test
 }

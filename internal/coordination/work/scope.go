@@ -7,6 +7,9 @@
 // One context cannot carry both, because only its first cancellation is visible. So the second context is a value in
 // the first.
 //
+// A handler or a job ends by itself, so [Tracker.Linger] delays its request to finish, and an
+// [Outcome] decides whether its nil counts. Every call that runs one uses these two.
+//
 // Go cannot stop a function that ignores a request, so a [Watchdog] reports it.
 package work
 

@@ -122,6 +122,8 @@ const (
 	// CodeUnknown: the receiver does not know the kind of the message. The code begins with fab so that it
 	// differs from the codes of programs.
 	CodeUnknown = "fabNotUnderstood"
+	// CodeInterrupted: the receiver had confirmed the message, and then stopped during its handler.
+	CodeInterrupted = "fabInterrupted"
 )
 
 // maxType bounds the type of a message, in bytes. It is fabric.MaxType.

@@ -1,0 +1,230 @@
+package fabric_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+// unfinishedAtLeave calls Leave, and returns its counts.
+func unfinishedAtLeave(ctx context.Context, t *testing.T, n *fabric.Node) fabric.DrainError {
+	t.Helper()
+	err := n.Leave(ctx)
+	if lost, ok := errors.AsType[*fabric.DrainError](err); ok {
+		return *lost
+	}
+	natstest.Check(t, err)
+	return fabric.DrainError{}
+}
+
+func TestLeaveFinishesTheBacklogOfARunningReader(t *testing.T) {
+	for reader, read := range inboxReaders {
+		natstest.RunBubble(t, reader, func(t *testing.T, s *natstest.Server) {
+			a, _, b := joinTwo(t, s)
+			var handled handledLog
+			defer read.start(t, b, handled.handler(200*time.Millisecond))()
+			sent := sendNumbered(t, a, fabric.Reliable, 20)
+			natstest.Check(t, a.Flush(t.Context()))
+
+			natstest.Check(t, b.Leave(t.Context()))
+
+			if got := handled.get(); !slices.Equal(got, sent) {
+				t.Errorf("handled %q, want %q", got, sent)
+			}
+		})
+	}
+}
+
+func TestLeaveReportsWhatIsLeftAtBothEnds(t *testing.T) {
+	natstest.Medium(t)
+	const count = 50
+	for reader, read := range inboxReaders {
+		for _, mode := range []fabric.Mode{fabric.Acked, fabric.Reliable} {
+			for _, canceled := range []bool{false, true} {
+				natstest.RunBubble(t, fmt.Sprint(reader, "/", mode, "/canceled=", canceled), func(t *testing.T, s *natstest.Server) {
+					capture, warnings := captureLines("left with unfinished messages")
+					a, _, b := joinTwo(t, s, capture)
+					var handled handledLog
+					stop := sync.OnceFunc(read.start(t, b, handled.handler(700*time.Millisecond)))
+					defer stop()
+					sendNumbered(t, a, mode, count)
+					natstest.Check(t, a.Flush(t.Context()))
+
+					if canceled {
+						stop()
+					}
+					lost := unfinishedAtLeave(t.Context(), t, b)
+					if want := count - len(handled.get()); lost.Unhandled != want || want == 0 {
+						t.Errorf("Leave counts %d unhandled messages, want %d, and not 0", lost.Unhandled, want)
+					}
+					if got := len(warnings()); got != 1 {
+						t.Errorf("Leave has logged %d warnings, want 1", got)
+					}
+
+					time.Sleep(time.Second) // a loop's last message ends after Leave
+					if got, want := int(a.Stats().Undeliverable), count-len(handled.get()); got != want {
+						t.Errorf("the sender has learned of %d messages, want %d", got, want)
+					}
+				})
+			}
+		}
+	}
+}
+
+func TestSenderLearnsOfAnInterruptedHandler(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, _, b := joinTwo(t, s)
+		defer inboxReaders["Handle"].start(t, b, func(ctx context.Context, m *fabric.Message) ([]byte, error) {
+			m.ID = 0 // as a handler does that forwards m
+			<-ctx.Done()
+			return nil, nil
+		})()
+		mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", ID: 7, Mode: fabric.Reliable})
+		natstest.Check(t, a.Flush(t.Context()))
+
+		if got := unfinishedAtLeave(t.Context(), t, b).Unhandled; got != 1 {
+			t.Errorf("Leave counts %d unhandled messages, want 1", got)
+		}
+
+		err := a.Flush(t.Context())
+		if report, _ := errors.AsType[fabric.Undeliverable](err); report.ID != 7 || !errors.Is(err, fabric.ErrUnknownOutcome) {
+			t.Errorf("Flush = %v, want ErrUnknownOutcome for the message 7", err)
+		}
+	})
+}
+
+func TestLeaveGivesUpOnAHandlerThatIgnoresItsContext(t *testing.T) {
+	for _, reader := range []string{"Handle", "HandleByKey"} {
+		natstest.RunBubble(t, reader, func(t *testing.T, s *natstest.Server) {
+			a, _, b := joinTwo(t, s)
+			defer inboxReaders[reader].start(t, b, new(handledLog).handler(time.Minute))()
+			sendNumbered(t, a, fabric.Acked, 3)
+
+			began := time.Now()
+			lost := unfinishedAtLeave(t.Context(), t, b)
+
+			if took := time.Since(began); took > fabric.DefaultFinishTimeout+2*time.Second {
+				t.Errorf("Leave has taken %v, want about a second more than FinishTimeout", took)
+			}
+			if lost.Unhandled != 3 {
+				t.Errorf("Leave counts %d unhandled messages, want 3", lost.Unhandled)
+			}
+		})
+	}
+}
+
+func TestHandlerMayCallLeave(t *testing.T) {
+	for name, leave := range map[string]func(own, other context.Context, n *fabric.Node) error{
+		"with its context":     func(own, _ context.Context, n *fabric.Node) error { return n.Leave(own) },
+		"with another context": func(_, other context.Context, n *fabric.Node) error { return n.Leave(other) },
+		"through a goroutine": func(own, _ context.Context, n *fabric.Node) error {
+			return <-natstest.Go(func() error { return n.Leave(own) })
+		},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			a, _, b := joinTwo(t, s)
+			sendNumbered(t, a, fabric.Fast, 1)
+
+			left := make(chan error, 1)
+			defer inboxReaders["HandleByKey"].start(t, b, func(ctx context.Context, _ *fabric.Message) ([]byte, error) {
+				left <- leave(fabric.Held(ctx), t.Context(), b)
+				return nil, nil
+			})()
+
+			natstest.Check(t, natstest.AwaitWithin(t, 10*time.Second, "Leave", left))
+		})
+	}
+}
+
+func TestLeaderThatCallsLeaveDoesNotWaitForItself(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		node := join(t, s, "a")
+		e := natstest.Must(election.New(node, election.Config{Name: "billing"}))(t)
+		ctx, cancel := context.WithCancel(t.Context())
+
+		natstest.AwaitWithin(t, 10*time.Second, "Lead", natstest.Go(func() error {
+			return e.Lead(ctx, func(ctx context.Context, _ *election.Term) error {
+				cancel()
+				return node.Leave(ctx)
+			})
+		}))
+	})
+}
+
+func TestLeaveWaitsForItsOwnAcknowledgements(t *testing.T) {
+	for name, row := range map[string]struct {
+		outage time.Duration
+		want   int
+	}{
+		"the receiver reconnects": {outage: time.Second},
+		"the receiver stays away": {outage: time.Minute, want: 3},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			link := s.Link()
+			a := join(t, s, "a")
+			b := join(t, s, "b", func(c *fabric.Config) { c.NATS = link.Options() })
+			var handled handledLog
+			defer inboxReaders["Handle"].start(t, b, handled.handler(0))()
+			link.Sever()
+			defer link.Heal()
+			defer time.AfterFunc(row.outage, link.Heal).Stop()
+
+			sendNumbered(t, a, fabric.Reliable, 3)
+			lost := unfinishedAtLeave(t.Context(), t, a)
+
+			if lost.Unacknowledged != row.want {
+				t.Errorf("Leave counts %d unacknowledged messages, want %d", lost.Unacknowledged, row.want)
+			}
+			time.Sleep(time.Millisecond)
+			if got := len(handled.get()); got != 3-row.want {
+				t.Errorf("%d messages were handled, want %d", got, 3-row.want)
+			}
+		})
+	}
+}
+
+func TestLeaveReleasesThePIDAfterSlowReports(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		link := s.Link()
+		a := join(t, s, "a", func(c *fabric.Config) {
+			c.OnUndeliverable = func(fabric.Undeliverable) { time.Sleep(400 * time.Millisecond) }
+		})
+		join(t, s, "b", func(c *fabric.Config) { c.NATS = link.Options() })
+		link.Cut()
+		defer link.Heal()
+		sendNumbered(t, a, fabric.Reliable, 3)
+
+		err := a.Leave(within(t, time.Second))
+
+		if errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Leave = %v, want only the unacknowledged messages", err)
+		}
+		join(t, s, "a")
+	})
+}
+
+// Several workers wait for the same timer. If one of them waited for a mutex instead, fake time would
+// stand still.
+func TestServeStopsWhileItsServerIsSilent(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		link := s.Link()
+		b := join(t, s, "b", func(c *fabric.Config) { c.NATS = link.Options() })
+		ctx, cancel := context.WithCancel(t.Context())
+		result := natstest.Go(func() error { return b.Serve(ctx, "stock", 4, new(handledLog).handler(0)) })
+		time.Sleep(time.Second)
+
+		link.Cut()
+		defer link.Heal()
+		cancel()
+
+		natstest.AwaitWithin(t, 5*time.Second, "Serve", result)
+	})
+}
