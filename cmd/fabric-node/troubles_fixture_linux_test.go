@@ -78,6 +78,9 @@ func (n *troubleFabric) deployed(file, id, instance string, env map[string]strin
 	d := deployment{id: id, instance: instance, program: []string{"sleep", "1000"}, env: map[string]string{
 		"FABRIC_SERVER": "nats://" + n.host, "FABRIC_CLUSTER": "shop", "NATS_USER": "u", "NATS_PASSWORD": "p",
 	}}
+	if n.cluster != nil { // the test names only the server that stays
+		d.env["FABRIC_IGNORE_DISCOVERED"] = "true"
+	}
 	if n.cluster == nil && file != cronUnit { // a job has a longer lease of its own
 		d.env["FABRIC_TTL"] = troubleLease.String()
 	}
@@ -128,6 +131,9 @@ func (n *troubleFabric) do(want int, verb string, rest ...string) {
 func (n *troubleFabric) operatorCommand(args ...string) *proc {
 	p := command(n.t, args...)
 	p.Env = append(p.Env, "NATS_USER=u", "NATS_PASSWORD=p", "FABRIC_TIMEOUT=1m", "XDG_CACHE_HOME="+n.cache)
+	if n.cluster != nil {
+		p.Env = append(p.Env, "FABRIC_IGNORE_DISCOVERED=true")
+	}
 	return p
 }
 

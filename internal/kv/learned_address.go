@@ -20,9 +20,10 @@ func (b *Bucket) isAnotherBucket(info *jetstream.StreamInfo) bool {
 }
 
 // requireListedServer returns an error unless a server's word that the bucket is absent or replaced
-// can be trusted. An advertised address can lead to an unrelated server, where a second bucket would
-// elect second leaders. It then moves the connection on, because a listed server can tell whether
-// the bucket is really lost. connects is the number of reconnects before the server was asked.
+// can be trusted. An advertised address can lead to an unrelated server, where a second bucket
+// would elect second leaders. At such an address it moves the connection on, because a listed
+// server can tell whether the bucket is really lost. connects is the number of reconnects before
+// the server was asked.
 func (b *Bucket) requireListedServer(connects uint64) error {
 	isLearned := conn.IsAtLearnedAddress(b.nc)
 	if !b.nc.IsConnected() || b.reconnects() != connects { // it is unknown which server has replied

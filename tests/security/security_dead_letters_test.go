@@ -55,7 +55,7 @@ func TestAdminManagesDeadLetters(t *testing.T) {
 	})
 }
 
-// An admin that may create no consumer still reads large dead letters, and learns why a retry fails.
+// An admin that may create no consumer reads large dead letters, and learns why a retry fails.
 func TestRestrictedAdminReadsDeadLetters(t *testing.T) {
 	natstest.Slow(t)
 	t.Parallel()
