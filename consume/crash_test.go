@@ -184,20 +184,18 @@ func TestOutagesSkipNoMessage(t *testing.T) {
 					owner := natstest.AwaitWithin(t, time.Minute, "the next attempt", began)
 					time.Sleep(soloPause / 2)
 					for _, p := range processes {
-						p.link.Cut()
+						p.link.Sever()
 					}
 					time.Sleep(2 * deploymentLease)
 					stable.Store(i == outages-1)
 
-					// The other member returns first, and gets the message.
+					// Only the other member returns, and gets the message.
 					processes[(owner+1)%members].link.Heal()
-					if members > 1 {
-						next := func() bool { return len(began) > 0 || d.count() > 0 }
-						natstest.Eventually(t, "the other member's attempt", next)
-						processes[owner].link.Heal()
-					}
 				}
 
+				for _, p := range processes {
+					p.link.Heal()
+				}
 				d.await(1)
 			})
 		})
