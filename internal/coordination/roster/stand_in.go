@@ -20,6 +20,9 @@ import (
 // They use ordinary challengers, which count from their own creation, so no lease ends sooner than
 // package lease allows. Standing in is only a shortcut: whatever it misses is left to the next
 // coordinator. While the coordinator renews in time, it causes no traffic.
+//
+// So a lost member still stays for two leases or more if the regular standbys are lost with it. If
+// the coordinator keeps changing, it can stay until one has run for a whole lease.
 
 // standInReadGap is the pause between a standby's reads of the members' sessions. It keeps the
 // standbys of a large fabric from overloading servers that may be the reason for the delay.
