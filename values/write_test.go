@@ -54,6 +54,24 @@ func TestPutReplacesWhatAnotherNodeHasJustWritten(t *testing.T) {
 	})
 }
 
+func TestRepeatedPutTakesOneRoundTrip(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		link := s.Link()
+		set := setOf(t, join(t, link, "a"))
+		link.Delay(10 * time.Millisecond)
+		put(t, set, "k", "1")
+		began := time.Now()
+		natstest.Must(set.Get(t.Context(), "k"))(t)
+		twoTrips := time.Since(began)
+
+		began = time.Now()
+		put(t, set, "k", "2")
+		if took := time.Since(began); took != twoTrips/2 {
+			t.Errorf("Put took %v, want %v", took, twoTrips/2)
+		}
+	})
+}
+
 func TestUpdateCallsItsFunctionUntilItWins(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		ctx, sets := t.Context(), []*values.Set{open(t, s, "a"), open(t, s, "b")}
