@@ -75,7 +75,7 @@ func startValueSystem(b *testing.B, name string, servers int) *valueSystem {
 // fixedServerRole runs an embedded server that can be restarted. The arguments are its store and
 // its address.
 func fixedServerRole(ctx context.Context, args []string) (url string, err error) {
-	srv, err := embedded.Start(ctx, embedded.Config{StoreDir: args[0], Listen: args[1]})
+	srv, err := embedded.Start(ctx, embedded.Config{StoreDir: args[0], Addr: args[1]})
 	if err != nil {
 		return "", err
 	}
