@@ -139,13 +139,16 @@ func TestAnycastErrors(t *testing.T) {
 func TestServeFull(t *testing.T) {
 	s := startServer(t)
 	a := startNode(t, connect(t, s), "a", nil, nil)
-	b := startNode(t, connect(t, s), "b", nil, func(c *transportConfig) { c.inbox.Messages = 2 })
+	b := startNode(t, connect(t, s), "b", nil, func(c *transportConfig) {
+		c.inbox.Messages = 2
+		c.finishTimeout = time.Millisecond
+	})
 	ctx := deadline(t)
 	begun, release := make(chan struct{}, 1), make(chan struct{})
 	stop := serve(t, b, "mail", 1, func(context.Context, *Message) ([]byte, error) {
 		begun <- struct{}{}
 		<-release
-		return nil, nil
+		return []byte("sent"), nil
 	})
 	errs := make(chan error, 3)
 	ask := func() { _, err := a.Anycast(ctx, "mail", nil); errs <- err }
@@ -157,7 +160,7 @@ func TestServeFull(t *testing.T) {
 	if _, err := a.Anycast(ctx, "mail", nil); !errors.Is(err, ErrInboxFull) {
 		t.Errorf("full: %v", err)
 	}
-	// Two wait: when the service stops, they are told, and the one at work is not.
+	// Two wait: when the service has no time left to start them, they are told, and the one at work is not.
 	done := natstest.Go(stop)
 	for range 2 {
 		if err := <-errs; !errors.Is(err, ErrInboxFull) {

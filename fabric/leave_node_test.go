@@ -153,8 +153,9 @@ func TestDrainWithoutReceivers(t *testing.T) {
 			stop()
 			<-first
 			for range 3 {
-				mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Acked})
+				mustSend(t, t.Context(), a, "b", nil) // the node would confirm no other mode
 			}
+			time.Sleep(time.Millisecond)
 			began := time.Now()
 			drained := natstest.Go(func() error { return b.Drain(within(t, time.Minute)) })
 			if successor {

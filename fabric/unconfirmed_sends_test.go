@@ -19,7 +19,6 @@ import (
 
 const (
 	unconfirmedWarning = `level=WARN msg="closing with sent messages`
-	unconfirmedInfo    = `level=INFO msg="closing with sent messages`
 
 	// endTimeout is how long a sender may take to end. It is shorter than the lease.
 	endTimeout = 3 * time.Second
@@ -96,7 +95,6 @@ func TestEndingWithMessagesInFlight(t *testing.T) {
 				switch {
 				case o.lasts == long && missing == 0:
 					t.Error("all messages arrived, want the obstacle to stop some")
-				case way == "Leave": // it does not wait, and its error is only about the PID
 				case o.lasts == long && err == nil:
 					t.Errorf("got no error, want one for %d missing messages", missing)
 				case o.lasts == brief && reported > 0:
@@ -151,7 +149,7 @@ func endBehindObstacle(t *testing.T, s *natstest.Server, open openSender, o obst
 
 	reported = int(undeliverable.Load())
 	if lost, ok := errors.AsType[*fabric.DrainError](err); ok {
-		reported += lost.Unacknowledged
+		reported = max(reported, lost.Unacknowledged) // Leave reports them in both ways
 	}
 	for _, line := range warnings() {
 		_, number, _ := strings.Cut(line, "messages=")
@@ -160,8 +158,8 @@ func endBehindObstacle(t *testing.T, s *natstest.Server, open openSender, o obst
 	return count - int(arrived.Load()), reported, err
 }
 
-// The receiver is far away, so the sender has left before the acknowledgement can arrive.
-func TestHealthyLeaveNeitherWaitsNorWarns(t *testing.T) {
+// The receiver is far away, so the acknowledgement arrives well after Leave has begun.
+func TestHealthyLeaveWaitsOneRoundTrip(t *testing.T) {
 	natstest.Medium(t)
 	const delay = 150 * time.Millisecond
 	for name, row := range map[string]struct{ passive, earlierFault bool }{
@@ -184,11 +182,11 @@ func TestHealthyLeaveNeitherWaitsNorWarns(t *testing.T) {
 			send()
 			began := time.Now()
 			natstest.Check(t, a.Leave(t.Context()))
-			if took := time.Since(began); took >= delay {
-				t.Errorf("Leave took %v, want less than %v", took, delay)
+			if took := time.Since(began); took < delay || took >= 3*delay {
+				t.Errorf("Leave took %v, want a round trip with a delay of %v", took, delay)
 			}
-			if got := lines(); len(got) != 1 || !strings.Contains(got[0], unconfirmedInfo) {
-				t.Errorf("logged %q, want one line at Info", got)
+			if got := lines(); len(got) > 0 {
+				t.Errorf("logged %q, want nothing", got)
 			}
 			natstest.Must(b.Receive(within(t, time.Minute)))(t)
 		})
@@ -205,7 +203,7 @@ func TestLeaveWarnsOfOtherLosses(t *testing.T) {
 		"frozen receiver": {
 			message: fabric.Message{To: "b", Mode: fabric.Reliable},
 			fault:   func(_, receiver *natstest.Link) { receiver.Cut() },
-			want:    "messages=3",
+			want:    "messages=2", // OnUndeliverable has got the first
 		},
 		"offline buffer": {
 			message: fabric.Message{To: "b", TTL: time.Hour},

@@ -22,7 +22,7 @@ func exampleNode(ctx context.Context) (node *fabric.Node, stop func()) {
 	if err != nil {
 		log.Fatal(err)
 	}
-	return node, func() { node.Leave(context.WithoutCancel(ctx)); srv.Shutdown(ctx) }
+	return node, func() { node.Leave(ctx); srv.Shutdown(ctx) }
 }
 
 // A watch starts with the whole state, and then yields each new one.

@@ -33,6 +33,8 @@ type callbackColumn struct {
 
 	onlyMoves      bool // it differs from another column only in move
 	moveIsSilent   bool // a move does not cancel the function's context
+	lingers        bool // its context stays live for FinishTimeout after a request to finish
+	timedLate      bool // the time until it is overdue begins only when that context ends
 	drainWaits     bool // Drain waits before it cancels that context
 	leaveStops     bool // Leave does not wait for the work, so it says "stop now"
 	returnsError   bool // run returns the function's error
@@ -45,12 +47,12 @@ var callbackColumns = []callbackColumn{
 	{name: "Lead with a transfer", run: runLead, move: transferLeader, onlyMoves: true},
 	{name: "Lead with preemption", run: runLead, move: preemptLeader, onlyMoves: true},
 	{name: "Each with a cancellation", run: runEach, move: cancelRun, onlyMoves: true},
-	{name: "Once", run: runOnce, move: moveLeader, returnsError: true, survivesAPanic: true},
-	{name: "Each", run: runEach, move: moveLeader, logsError: true, survivesAPanic: true},
+	{name: "Once", run: runOnce, move: moveLeader, lingers: true, returnsError: true, survivesAPanic: true},
+	{name: "Each", run: runEach, move: moveLeader, lingers: true, logsError: true, survivesAPanic: true},
 	{name: "Campaign", run: runCampaign, move: moveLeader, leaveStops: true},
 	{name: "Do", run: runDo, drainWaits: true, returnsError: true, survivesAPanic: true},
 	{name: "Acquire", run: runAcquire, leaveStops: true},
-	{name: "Handle", run: runHandle, move: moveShare, moveIsSilent: true, drainWaits: true, logsError: true},
+	{name: "Handle", run: runHandle, move: moveShare, moveIsSilent: true, lingers: true, timedLate: true, drainWaits: true, logsError: true},
 	{name: "Run", run: runTasks, move: moveShare, returnsError: true, logsError: true, survivesAPanic: true},
 	{name: "OnAssign", run: runInGroup(false), move: moveShare},
 	{name: "OnRevoke", run: runInGroup(true), move: moveShare},

@@ -194,7 +194,7 @@ func (c *callbackCell) checkRunning(when string, asked bool) {
 // successor starts when it has returned.
 func (c *callbackCell) checkTimeToFinish(asked bool) {
 	c.t.Helper()
-	c.checkRunning("after the request", asked)
+	c.checkRunning("after the request", asked && !c.col.lingers)
 	time.Sleep(25 * time.Second)
 	c.checkRunning("25 s later", asked)
 	for _, p := range natstest.Must(status.Read(c.t.Context(), status.Config{Node: c.b}))(c.t).Problems {
@@ -252,7 +252,7 @@ func (c *callbackCell) checkDrainCancels() {
 	canceled := natstest.Go(func() time.Duration { <-c.ctx.Done(); return time.Since(began) })
 	drained := c.stopNode(c.a.Drain, 8*time.Second)
 	want := time.Duration(0)
-	if c.col.drainWaits {
+	if c.col.drainWaits || c.col.lingers {
 		want = 4 * time.Second
 	}
 	if got := natstest.Await(c.t, "the cancellation", canceled); got.Round(time.Second) != want {

@@ -64,6 +64,9 @@ func (c *callbackCell) checkHung() {
 
 // checkOverdue lets the work ignore a request to finish that was made a second ago.
 func (c *callbackCell) checkOverdue() {
+	if c.col.timedLate {
+		time.Sleep(callbackFinishTimeout)
+	}
 	time.Sleep(28 * time.Second)
 	checkOverdueCodes(c.t, "after 29 s", c.b)
 	time.Sleep(3 * time.Second)

@@ -94,7 +94,7 @@ func (c *healthyCell) removeReplica(r *serviceReplica) {
 func (r *serviceReplica) shutDown() {
 	r.cancel()
 	r.programs.Wait()
-	_ = r.node.Leave(context.WithoutCancel(r.ctx)) // the guides defer this call
+	_ = r.node.Leave(r.ctx) // the guides defer this call
 }
 
 func (r *serviceReplica) conn() *nats.Conn { return inside.Host(r.node).Control }
