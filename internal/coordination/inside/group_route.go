@@ -13,7 +13,8 @@ type GroupRoute[M any] interface {
 }
 
 // RouteGroup makes node accept the requests for a group. They go to a queue that lasts until ctx
-// ends. The caller must call Handle once, and close the route before it routes the same group again.
+// ends. The caller must call Handle once, and close the route before it routes the same group
+// again.
 func RouteGroup[M any](ctx context.Context, node Node, group string) GroupRoute[M] {
 	return node.Host().RouteGroup(ctx, group).(GroupRoute[M])
 }
