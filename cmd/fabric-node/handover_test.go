@@ -75,7 +75,7 @@ func TestStalledStderrOfWorkers(t *testing.T) {
 	addr := natsServer(t, &server.Options{JetStream: true})
 	way := natstest.NewProxy(t, addr, 1)
 	member := func(pid, addr string) {
-		startWithBlockedStderr(t, "balance", "-i", pid, "-s", addr, "--ttl", "6s", "--timeout", "5s", "--",
+		startWithBlockedStderr(t, "balance", "-p", "crawl", "-i", pid, "-s", addr, "--ttl", "6s", "--timeout", "5s", "--",
 			"sh", "-c", timestampScript(dir+"/$FABRIC_PID.$FABRIC_WORKER_INDEX.$FABRIC_WORKER_TOTAL"))
 	}
 	member("a", way.Addr())

@@ -54,7 +54,7 @@ func TestNoSecretOnCommandLines(t *testing.T) {
 	}{
 		"run":     {[]string{"run", "--elect", "e"}, "joined"},
 		"lead":    {[]string{"lead", "x", "--", "sh", "-c", "echo begun; sleep 60"}, "begun"},
-		"balance": {[]string{"balance", "-n", "2", "--", "sh", "-c", "echo begun; sleep 60"}, "begun"},
+		"balance": {[]string{"balance", "-p", "crawl", "-n", "2", "--", "sh", "-c", "echo begun; sleep 60"}, "begun"},
 	}
 	for way, given := range ways {
 		for name, c := range commands {

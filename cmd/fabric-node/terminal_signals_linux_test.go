@@ -63,7 +63,7 @@ func TestTerminalSignalsDoNotSuspendASupervisedWrapper(t *testing.T) {
 	natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders"}})
 	natstest.Must(js.Publish(t.Context(), "orders", nil))(t)
 
-	for _, wrapper := range []string{"lead a", "lock b", "cron '@every 1s' c", "balance", "consume ORDERS --group ORDERS --key-token 0", "pipe"} {
+	for _, wrapper := range []string{"lead a", "lock b", "cron '@every 1s' c", "balance -p crawl", "consume ORDERS --group ORDERS --key-token 0", "pipe"} {
 		t.Run(wrapper, func(t *testing.T) {
 			t.Parallel()
 			const script = `trap "echo stopping >&2; exit" TERM; echo working >&2; while :; do sleep 0.1; done`

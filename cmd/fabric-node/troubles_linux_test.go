@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -375,9 +376,11 @@ func (n *troubleFabric) exercise(tr trouble) (duringFault time.Time) {
 		})
 		time.Sleep(time.Until(began.Add(shippedLease + eventTimeTolerance))) // the leader may have renewed later than web-2
 	default:
-		n.until("leader", "^"+tr.leader+`\n?$`, func() string {
-			_, out, _ := runCLI(n.t, n.args("election", "show", "billing")...)
-			return out
+		n.until("leader", "^"+tr.leader+"$", func() string {
+			_, out, _ := runCLI(n.t, n.args("election", "show", "billing", "-o", "json")...)
+			var leader struct{ PID string }
+			_ = json.Unmarshal([]byte(out), &leader) // after an error there is no leader
+			return leader.PID
 		})
 		n.until("members and status, which must list the same processes", `^the same$`, n.compareMembers)
 	}
