@@ -109,4 +109,5 @@ func TestHTTPBeforeJoin(t *testing.T) {
 	at := startWithHTTP(t, "run", "-s", silent, "-k", "shop")
 	checkResponse(t, at+"/livez", 200)
 	checkResponse(t, at+"/readyz", 503, "not started")
+	checkResponse(t, at+"/", 503, "waiting for NATS")
 }

@@ -28,10 +28,10 @@ func TestScriptIsResumedAtItsLastCheckpoint(t *testing.T) {
 		stop func(first *proc, url string)
 		want string
 	}{
-		"a shutdown":         {rest: waits, stop: func(first *proc, _ string) { first.Process.Signal(syscall.SIGTERM) }, want: "[row-7]"},
-		"a handover":         {rest: waits, stop: func(_ *proc, url string) { inShop(t, url)(exit.OK, "election resign export") }, want: "[row-7]"},
-		"a kill":             {rest: `kill -9 $$`, stop: func(*proc, string) {}, want: "[row-7]"},
-		"it fails by itself": {rest: `exit 4`, stop: func(*proc, string) {}, want: "[]"},
+		"a shutdown":         {rest: waits, stop: func(first *proc, _ string) { first.Process.Signal(syscall.SIGTERM) }, want: "<row-7>"},
+		"a handover":         {rest: waits, stop: func(_ *proc, url string) { inShop(t, url)(exit.OK, "election resign export") }, want: "<row-7>"},
+		"a kill":             {rest: `kill -9 $$`, stop: func(*proc, string) {}, want: "<row-7>"},
+		"it fails by itself": {rest: `exit 4`, stop: func(*proc, string) {}, want: "<>"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			url := natstest.Start(t).URL()
@@ -40,7 +40,7 @@ func TestScriptIsResumedAtItsLastCheckpoint(t *testing.T) {
 
 			tt.stop(first, url)
 
-			next := startInShop(t, url, "job run export --label export", `echo "[$(cat "$FABRIC_NOTE")]"`)
+			next := startInShop(t, url, "job run export --label export", `echo "<$(cat "$FABRIC_NOTE")>"`)
 			next.prints(tt.want)
 			next.exits(exit.OK)
 		})

@@ -72,7 +72,8 @@ func (w *Watcher) followRecorder(ctx context.Context) {
 			w.recorderMisses++
 			if !w.history.Get().Recorded || w.recorderMisses > maxRecorderMisses {
 				w.noteMissingRecorder()
-				// The first process creates the recorder, but perhaps only after it has become visible.
+				// The first process creates the recorder, but perhaps only after it has become
+				// visible.
 				if w.awaitJoin(ctx, before, wait) {
 					wait = retryDelay
 				} else {

@@ -24,19 +24,20 @@ let loadingPast = false, pastRetryTimer = 0
 
 // rewindTo shows the state at an offset from the end of the timeline, in negative seconds. 0 returns to the live view.
 function rewindTo(seconds) {
-  if (!wantedTime) {
-    state.timelineEnd = serverNow()
-    // The past has fewer sections, and the timeline below them must not move during a drag.
-    $('moment').style.minHeight = $('moment').offsetHeight + 'px'
-  }
+  if (!wantedTime) state.timelineEnd = serverNow()
   wantedTime = seconds < 0 ? state.timelineEnd + seconds * 1000 : null
   slider.value = seconds
-  if (wantedTime) {
-    loadPast()
-  } else {
-    $('moment').style.minHeight = ''
-    showPast(null, null)
-  }
+  if (wantedTime) loadPast()
+  else showPast(null, null)
+}
+
+// holdHeight keeps what is above the timeline from shrinking during a drag, because the past has fewer sections.
+function holdHeight() {
+  $('moment').style.minHeight = $('moment').offsetHeight + 'px'
+}
+
+function releaseHeight() {
+  $('moment').style.minHeight = ''
 }
 
 // showPast changes the shown moment together with its data.

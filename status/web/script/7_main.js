@@ -77,6 +77,9 @@ function toggleSelection(pid) {
 }
 
 slider.addEventListener('input', () => rewindTo(Number(slider.value)))
+slider.addEventListener('pointerdown', holdHeight)
+addEventListener('pointerup', releaseHeight)
+addEventListener('pointercancel', releaseHeight)
 $('find').addEventListener('input', scheduleRender)
 addEventListener('resize', scheduleRender)
 
