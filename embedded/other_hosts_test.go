@@ -26,7 +26,7 @@ func runWithServer(ctx context.Context, secrets, store string, work func(context
 	if err != nil {
 		return err
 	}
-	defer node.Leave(context.WithoutCancel(ctx))
+	defer node.Leave(ctx)
 	return work(ctx, node)
 }
 
@@ -35,7 +35,7 @@ func runWithoutServer(ctx context.Context, secrets string, work func(context.Con
 	if err != nil {
 		return err
 	}
-	defer node.Leave(context.WithoutCancel(ctx))
+	defer node.Leave(ctx)
 	return work(ctx, node)
 }
 

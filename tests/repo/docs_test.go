@@ -35,7 +35,7 @@ func TestReadmeProgram(t *testing.T) {
 // which TestCodeCompiles compiles.
 func TestReadmeShowsMessages(t *testing.T) {
 	blocks := checkout.Blocks(checkout.Read(t, "README.md"))
-	for _, call := range []string{"node.Send(", "node.Broadcast(", "node.Messages("} {
+	for _, call := range []string{"node.Send(", "node.Broadcast(", "node.Handle("} {
 		hasCall := func(b checkout.Block) bool { return b.Lang == "go" && strings.Contains(b.Text, call) }
 		if !slices.ContainsFunc(blocks, hasCall) {
 			t.Errorf("README.md has no Go block with %q", call)
