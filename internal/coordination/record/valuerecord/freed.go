@@ -28,7 +28,7 @@ type Freed struct {
 	Bounds map[string]uint64 `json:"bounds"`
 }
 
-// ParseFreed parses e. If the key is absent, nothing is obsolete. The error is a [*kv.ForeignError].
+// ParseFreed parses e. Without a record, nothing is obsolete. The error is a [*kv.ForeignError].
 func ParseFreed(e kv.Entry) (*Freed, error) {
 	if e.Value == nil {
 		return &Freed{Key: e.Key}, nil
