@@ -28,7 +28,7 @@ func TestJobTimesInTheFuture(t *testing.T) {
 		"a small difference":     {stored: ran(now.Add(30*time.Second), now)},
 	} {
 		job := jobOf("x", summarizeJob(&tt.stored), "", now)
-		job.setPause(tt.pause, summarizeJob(&tt.stored), nil, now)
+		job.setPause(tt.pause, summarizeJob(&tt.stored), now)
 		f := &Fabric{Time: now, Jobs: []Job{job}}
 		f.checkJobs()
 
