@@ -27,7 +27,7 @@ func TestBatchRecipeStoresOneItemForEachLine(t *testing.T) {
 	if !found {
 		t.Fatal(`docs/balancing.md has no section "Run a batch"`)
 	}
-	recipe := checkout.Blocks(section)[0].Text
+	recipe := checkout.Blocks(section)[1].Text // the first block is the batch of balance
 	dir := t.TempDir()
 	natstest.Check(t, os.WriteFile(filepath.Join(dir, "nats"), []byte(printingNATS), 0o700))
 
