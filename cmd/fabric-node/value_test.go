@@ -66,9 +66,9 @@ func TestValueVerbs(t *testing.T) {
 func TestValueNamesTheMissingPermission(t *testing.T) {
 	natstest.Medium(t)
 	t.Parallel()
-	value := valueCommand(serverFor(t, "shared", "root=admin", "w=member", "--write-values", "w=flags"))
+	addr := serverFor(t, "shared", "root=admin", "w=member", "--write-values", "w=flags")
 	as := func(pid string, args ...string) []string {
-		return append(value(args...), "-i", pid, "--user", pid, "--password", "p")
+		return append(valueCommand(pid+":p@"+addr)(args...), "-i", pid)
 	}
 	expect(t, exit.OK, as("root", "set", "plans", "k", "1")...)
 
