@@ -122,6 +122,7 @@ func TestTopicHandlersAreIndependent(t *testing.T) {
 		stop()
 		natstest.Must(b.JoinTopic(t.Context(), "orders.created"))(t)
 		publish(200, 100, 100)
+		time.Sleep(fabric.DefaultFinishTimeout)
 		if got := b.Stats().Dropped; got != 99 {
 			t.Errorf("Stats.Dropped = %d, want the 99 that waited for the slow handler", got)
 		}

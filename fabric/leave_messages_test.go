@@ -12,6 +12,7 @@ import (
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/lock"
 )
 
 // unfinishedAtLeave calls Leave, and returns its counts.
@@ -99,6 +100,83 @@ func TestSenderLearnsOfAnInterruptedHandler(t *testing.T) {
 			t.Errorf("Flush = %v, want ErrUnknownOutcome for the message 7", err)
 		}
 	})
+}
+
+// underLock returns a handler that calls f under the lock "stock".
+func underLock(locks *lock.Locker, f handlerFunc) handlerFunc {
+	return func(ctx context.Context, m *fabric.Message) ([]byte, error) {
+		return nil, locks.Do(ctx, "stock", func(ctx context.Context, _ *lock.Lock) error {
+			_, err := f(ctx, m)
+			return err
+		})
+	}
+}
+
+func TestLeaveReportsMessagesThatGetNoLock(t *testing.T) {
+	const count = 5
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, _, b := joinTwo(t, s)
+		locks := natstest.Must(lock.New(b, lock.Config{}))(t)
+		var handled handledLog
+		defer inboxReaders["Handle"].start(t, b, underLock(locks, handled.handler(200*time.Millisecond)))()
+		sendNumbered(t, a, fabric.Acked, count)
+
+		lost := unfinishedAtLeave(t.Context(), t, b)
+
+		time.Sleep(time.Second)
+		want := count - len(handled.get())
+		if lost.Unhandled != want {
+			t.Errorf("Leave counts %d unhandled messages, want %d", lost.Unhandled, want)
+		}
+		if got := int(a.Stats().Undeliverable); got != want {
+			t.Errorf("the sender has learned of %d messages, want %d", got, want)
+		}
+	})
+}
+
+func TestLeaveReleasesItsCallersLockForTheHandlers(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, _, b := joinTwo(t, s)
+		locks := natstest.Must(lock.New(b, lock.Config{}))(t)
+		var handled handledLog
+		handling, cancel := context.WithCancel(t.Context())
+		defer cancel()
+
+		// The handler has been asked to finish, and waits for the lock of Leave's caller.
+		err := locks.Do(t.Context(), "stock", func(context.Context, *lock.Lock) error {
+			go b.Handle(handling, 1, underLock(locks, handled.handler(0)))
+			sendNumbered(t, a, fabric.Acked, 1)
+			cancel()
+			return b.Leave(t.Context())
+		})
+
+		natstest.Check(t, err)
+		if got := len(handled.get()); got != 1 {
+			t.Errorf("%d messages were handled, want 1", got)
+		}
+	})
+}
+
+func TestLeaveWarnsOfAnUnreadInboxUnlessItDrops(t *testing.T) {
+	for name, row := range map[string]struct {
+		policy fabric.Policy
+		want   int
+	}{
+		"Block":      {policy: fabric.Block, want: 1},
+		"DropNewest": {policy: fabric.DropNewest, want: 0},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			capture, warnings := captureLines("confirmed to their senders")
+			a, _, b := joinTwo(t, s, capture, func(c *fabric.Config) { c.Inbox.OnFull = row.policy })
+			sendNumbered(t, a, fabric.Acked, 1)
+
+			natstest.Check(t, b.Leave(t.Context()))
+
+			if got := warnings(); len(got) != row.want {
+				t.Errorf("Leave has logged %q, want %d warnings", got, row.want)
+			}
+		})
+	}
 }
 
 func TestLeaveGivesUpOnAHandlerThatIgnoresItsContext(t *testing.T) {
