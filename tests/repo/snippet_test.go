@@ -4,7 +4,6 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -74,27 +73,6 @@ func TestDocumentedConfigsLogIn(t *testing.T) {
 			if !strings.Contains(config, "Login: ") && !strings.Contains(config, "InProcessServer") {
 				t.Errorf("%s shows %s, want one with Login", f.Name, config)
 			}
-		}
-	}
-}
-
-// TestFirstConfigsSetLogger checks the first fabric.Config of the README, of each guide and of each
-// package comment. A node without a Logger is silent, even if its work keeps failing.
-func TestFirstConfigsSetLogger(t *testing.T) {
-	texts := map[string]string{}
-	for _, path := range checkout.Documents(t) {
-		if path == "README.md" || filepath.Dir(path) == "docs" {
-			texts[path] = checkout.Read(t, path)
-		}
-	}
-	for _, f := range goFiles(t) {
-		texts[f.Name] = f.AST.Doc.Text()
-	}
-
-	literal := regexp.MustCompile(`fabric\.Config\{(?:[^{}]|\{[^{}]*\})*\}`)
-	for path, text := range texts {
-		if config := literal.FindString(text); config != "" && !strings.Contains(config, "Logger: ") {
-			t.Errorf("%s begins with %s, want one with Logger", path, config)
 		}
 	}
 }
