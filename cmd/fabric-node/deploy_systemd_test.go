@@ -34,6 +34,27 @@ func TestUnitsPassSystemdAnalyze(t *testing.T) {
 	}
 }
 
+// A variable that the user has not set must not give a flag that fabric-node refuses.
+func TestUnitsStartWithTheirDefaults(t *testing.T) {
+	for _, path := range natstest.Must(filepath.Glob(filepath.Join(deployDir, "systemd", "*.service")))(t) {
+		text := string(must(os.ReadFile(path)))
+		defaults := map[string]string{}
+		for _, m := range regexp.MustCompile(`(?m)^Environment=(\w+)=(.*)$`).FindAllStringSubmatch(text, -1) {
+			defaults[m[1]] = m[2]
+		}
+
+		var args []string
+		line := regexp.MustCompile(`(?m)^ExecStart=fabric-node (.*)$`).FindStringSubmatch(text)[1]
+		for word := range strings.FieldsSeq(strings.ReplaceAll(line, "$OPTIONS", "")) {
+			args = append(args, os.Expand(word, func(name string) string { return defaults[name] }))
+		}
+
+		if got := checkOnly(t, args...); got != "" {
+			t.Errorf("%s runs %q, which is refused: %s", filepath.Base(path), args, got)
+		}
+	}
+}
+
 // SIGHUP stops a wrapper with a status that systemd counts as a success.
 func TestUnitsRestartAfterSIGHUP(t *testing.T) {
 	for _, unit := range []string{leadUnit, cronUnit, memberUnit, webUnit} {
