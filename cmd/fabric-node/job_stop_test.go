@@ -32,6 +32,7 @@ func TestScriptIsResumedAtItsLastCheckpoint(t *testing.T) {
 		"a handover":         {rest: waits, stop: func(_ *proc, url string) { inShop(t, url)(exit.OK, "election resign export") }, want: "<row-7>"},
 		"a kill":             {rest: `kill -9 $$`, stop: func(*proc, string) {}, want: "<row-7>"},
 		"it fails by itself": {rest: `exit 4`, stop: func(*proc, string) {}, want: "<>"},
+		"it fails with 255":  {rest: `exit 255`, stop: func(*proc, string) {}, want: "<>"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			url := natstest.Start(t).URL()
