@@ -72,7 +72,7 @@ func runMember(ctx context.Context, a *cli.App, f *runFlags, fs *pflag.FlagSet) 
 	}
 	err := cmp.Or(cli.CheckNames("election", f.elect...), cli.CheckNames("topic", f.topics...), cli.CheckNames("service", f.services...))
 	if f.workers > 0 {
-		err = cmp.Or(err, cli.CheckGroup(ctx, balance.Config{Group: a.Opts.Group, Workers: f.workers}))
+		err = cmp.Or(err, cli.CheckGroup(ctx, balance.Config{Group: a.Opts.Group, Workers: f.workers, Mode: balance.Overlap}))
 	}
 	if err != nil {
 		return err
