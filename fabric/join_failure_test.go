@@ -27,14 +27,10 @@ func TestJoinWaitsForTheMailStreams(t *testing.T) {
 	})
 }
 
-// A new cluster counts some of its servers as offline at first. And while another new fabric tests
-// how much storage there is, none may be left for a moment.
+// A new cluster counts some of its servers as offline at first.
 func TestJoinRetriesATemporaryRefusalOfAStream(t *testing.T) {
 	natstest.Medium(t)
-	const (
-		offline   = `{"error":{"code":400,"err_code":10005,"description":"no suitable peers for placement, peer offline"}}`
-		noStorage = `{"error":{"code":500,"err_code":10047,"description":"insufficient storage resources available"}}`
-	)
+	const offline = `{"error":{"code":400,"err_code":10005,"description":"no suitable peers for placement, peer offline"}}`
 	for _, c := range []struct {
 		name, stream, reply string
 		lasts               time.Duration
@@ -44,7 +40,6 @@ func TestJoinRetriesATemporaryRefusalOfAStream(t *testing.T) {
 		{"mail", "fab_c_production_mail", offline, 10 * time.Second, 1},
 		{"dead letters", "fab_c_production_dead", offline, 10 * time.Second, 1},
 		{"history", "fab_c_production_history", offline, 10 * time.Second, 0}, // Join does not wait for it
-		{"bucket without storage", "KV_fab_c_production", noStorage, 200 * time.Millisecond, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {

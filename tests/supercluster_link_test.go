@@ -115,6 +115,7 @@ func (f *linkedFabric) join(pid fabric.PID, side int) *fabric.Node {
 	n := nodetest.Join(f.t, "nats://"+path.Addr(), pid, nodetest.WithLease(nodetest.UnexpiringLease), func(c *fabric.Config) {
 		c.Env = f.env
 		c.Domain = f.link.domain
+		c.Replicas = 1 // each side has one server
 		c.NATS = []nats.Option{nats.IgnoreDiscoveredServers()}
 	})
 	f.paths[n] = path

@@ -32,6 +32,7 @@ func TestStreamsFollowTheBucket(t *testing.T) {
 		t.Run(env, func(t *testing.T) {
 			tune := func(cfg *fabric.Config) {
 				cfg.Env = env
+				cfg.Replicas = 1 // each region has one server
 				cfg.Mailbox.Bytes = 1 << 20
 			}
 			f := &placedFabric{

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 	"github.com/natsfabric/natsfabric/status"
@@ -15,7 +16,7 @@ func TestVitalsFromAnotherRegion(t *testing.T) {
 	natstest.Gate(t)
 	t.Parallel()
 	c := natstest.StartSupercluster(t, 0, 1, 1)
-	near := nodetest.Join(t, c.RegionURL(0), "near", nodetest.WithLease(nodetest.UnexpiringLease))
+	near := nodetest.Join(t, c.RegionURL(0), "near", nodetest.WithLease(nodetest.UnexpiringLease), func(c *fabric.Config) { c.Replicas = 1 })
 	nodetest.Join(t, c.RegionURL(1), "far", nodetest.WithLease(nodetest.UnexpiringLease))
 	nodetest.AwaitView(t, near, nodetest.HasMembers(2))
 

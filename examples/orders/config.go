@@ -26,7 +26,7 @@ func parseFlags() config {
 	flag.DurationVar(&cfg.sweepInterval, "sweep-interval", time.Minute, "how often to look for unpaid orders")
 	flag.DurationVar(&cfg.shutdownDelay, "shutdown-delay", 5*time.Second, "how long the load balancer needs to notice that /readyz fails")
 	pid := flag.String("pid", "", "this replica's name (default: the host name with a random suffix)")
-	lease := flag.Duration("lease", fabric.DefaultLease, "how long a crashed replica keeps its work; use 15s with a cluster of plain nats-servers")
+	lease := flag.Duration("lease", 0, "how long a crashed replica keeps its work (default: one that outlasts the loss of a server)")
 	flag.Parse()
 
 	cfg.fabric = fabric.Config{
