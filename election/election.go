@@ -27,6 +27,8 @@ type Election struct {
 
 	// faultLog is cfg.Logger at a limited rate, for faults that all elections may have at once.
 	faultLog *slog.Logger
+
+	outageResumes resumeLimit
 }
 
 // A Leader describes the leader of an election, as stored in the bucket. If PID is empty, the election has

@@ -283,6 +283,26 @@ func TestOutagesRepeatAFailingJobOnlyUpToTheLimit(t *testing.T) {
 	}
 }
 
+// The error of a missing stream looks like an outage, and each new checkpoint resets the attempts.
+func TestJobWithoutItsStreamFailsDespiteNewCheckpoints(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		node := join(t, s, "a")
+		js := invoiceStream(t, node)
+
+		calls := 0
+		run, err := electionWithGrace(t, node, 0).Once(within(t, 2*time.Minute), time.Hour, func(ctx context.Context, term *election.Term) error {
+			calls++
+			natstest.Check(t, term.Note(ctx, time.Now()))
+			_, err := js.Publish(ctx, "misspelled", nil)
+			return err
+		})
+
+		if !errors.Is(err, jetstream.ErrNoStreamResponse) || run.Result() != "failed" {
+			t.Errorf("after %d calls, Once = %q, %v, want a run that has failed for lack of the stream", calls, run.Result(), err)
+		}
+	})
+}
+
 func TestLossyValuesAreRefusedAtOnce(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		type batch struct{ ids []int }
