@@ -188,7 +188,7 @@ func newWorkerGroup(t *testing.T, url, barrier string, size int, build func(i in
 
 func (c *workerGroup) start(i int) {
 	c.members[i] = launchBuild(c.t, c.build(i), c.url, "balance", "-i", fmt.Sprint("m", i), "--ttl", "4s", "--timeout", "30s",
-		"--barrier="+c.barrier, "--", "env", workerEnv+"="+c.log.path, os.Args[0])
+		"--group", "default", "--barrier="+c.barrier, "--", "env", workerEnv+"="+c.log.path, os.Args[0])
 }
 
 // awaitComplete waits until each member has a worker with an index, and each index has a worker. Only
