@@ -398,6 +398,40 @@ func TestLearnedAddressGivesNoSecondBucket(t *testing.T) {
 	}
 }
 
+func TestLearnedAddressGetsNoDurableMessage(t *testing.T) {
+	natstest.Medium(t)
+	for name, sendsBefore := range map[string]bool{"the first message": false, "a later message": true} {
+		natstest.RunBubble(t, name, func(t *testing.T, own *natstest.Server) {
+			unrelated := natstest.Start(t, func(o *server.Options) { o.DontListen = true })
+			var network memoryNetwork
+			network.up(seedAddr, own.Provider(), advertisesOther)
+			network.up(otherAddr, unrelated.Provider(), nil)
+			nc := natstest.Must(network.connect(t, seedAddr, nats.MaxReconnects(-1)))(t)
+			node := join(t, fabric.Config{Cluster: "t", PID: "a", Conn: nc, Mode: fabric.Durable, Logger: natstest.Logger(t, "node")})
+			send := func() error { return node.Send(natstest.Within(t, 10*time.Second), "a", []byte("order")) }
+			if sendsBefore {
+				natstest.Check(t, send())
+			}
+
+			network.down(seedAddr)
+			natstest.Eventually(t, "the unrelated server", func() bool { return conn.IsAtLearnedAddress(nc) })
+			if err := send(); err == nil {
+				t.Error("Send = nil at the unrelated server, want an error")
+			}
+			account := natstest.Must(natstest.JetStream(t, unrelated.Connect()).AccountInfo(t.Context()))(t)
+			if account.Streams != 0 {
+				t.Errorf("the unrelated server has %d streams, want none", account.Streams)
+			}
+
+			// A peer that has the bucket may be reached at the same address.
+			network.down(otherAddr)
+			network.up(otherAddr, own.Provider(), nil)
+			time.Sleep(time.Minute)
+			natstest.Check(t, send())
+		})
+	}
+}
+
 func TestLostBucketIsReplacedFromALearnedAddress(t *testing.T) {
 	natstest.Medium(t)
 	run := func(t *testing.T, seed, peer nats.InProcessConnProvider, admin *nats.Conn) {

@@ -2,20 +2,36 @@ package mail
 
 import (
 	"context"
+	"errors"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/nats/conn"
 )
+
+var errUnrelatedServer = errors.New("the server at an advertised address lacks this fabric's bucket, and may be an unrelated one")
 
 // createBesideBucket creates a stream with as many replicas as the fabric's bucket has, and in the
 // same place. If the bucket cannot be read, [Config].Replicas applies, and JetStream chooses the
 // place.
+//
+// Without the bucket, it creates nothing at an address that a server has only advertised. An
+// unrelated server there would confirm messages that no receiver ever gets.
 func (s *Store) createBesideBucket(ctx context.Context, cfg jetstream.StreamConfig) (jetstream.Stream, error) {
 	read, cancel := context.WithTimeout(ctx, requestTimeout/2) // a missing permission causes a timeout
 	defer cancel()
+	reconnects := s.nc.Stats().Reconnects
 	bucket, err := s.js.Stream(read, kv.StreamOf(s.cfg.Name))
-	if err != nil {
+
+	isLearned := conn.IsAtLearnedAddress(s.nc)
+	switch {
+	case !s.nc.IsConnected(), s.nc.Stats().Reconnects != reconnects: // the next server may be another
+		return nil, nats.ErrConnectionReconnecting
+	case err != nil && isLearned:
+		return nil, errUnrelatedServer
+	case err != nil:
 		cfg.Replicas = s.cfg.Replicas
 		return s.create(ctx, cfg)
 	}
