@@ -307,7 +307,7 @@ func TestSaysOnceThatEarlyElectionsAreOff(t *testing.T) {
 		{"own users", func(c *embedded.Config) { c.Options = ownUsers }, "its own accounts"},
 		{"insecure", func(c *embedded.Config) { c.Insecure, c.Credentials = true, "" }, "insecure"},
 		{"client certificates", withCertificates, ""},
-		{"client certificates without the file", func(c *embedded.Config) { withCertificates(c); os.Remove(c.Credentials) }, "client certificates"},
+		{"client certificates without the file", func(c *embedded.Config) { withCertificates(c); os.Remove(c.Credentials) }, ""},
 		{"client certificates and Options", func(c *embedded.Config) { withCertificates(c); c.Options = limitStorage }, "client certificates"},
 		{"turned off", func(c *embedded.Config) { c.Options, c.NoEarlyElections = ownUsers, true }, ""},
 		{"standalone", func(c *embedded.Config) { c.Options, c.Routes, c.Listen = ownUsers, nil, "" }, ""},
@@ -320,7 +320,7 @@ func TestSaysOnceThatEarlyElectionsAreOff(t *testing.T) {
 			tt.change(&cfg)
 			srv := start(t, cfg)
 			natstest.Check(t, srv.Restart(testContext(t)))
-			wantOn := tt.name == "default" || tt.name == "client certificates"
+			wantOn := tt.reason == "" && len(cfg.Routes) > 0 && !cfg.NoEarlyElections
 			if got, want := embedded.Metadata(srv)[replicas.EarlyElectionsKey] != "", wantOn; got != want {
 				t.Errorf("the metadata announces early elections: %v, want %v", got, want)
 			}
