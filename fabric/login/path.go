@@ -46,11 +46,27 @@ func findIn(dirs []string, path string) (found string, ok bool) {
 			found = filepath.Join(dir, path)
 		}
 		if exists(found) {
-			absolute, err := filepath.Abs(found)
-			return absolute, err == nil
+			return absolutePath(found), true
 		}
 	}
 	return "", false
+}
+
+// absolutePath returns a path that names the same file in every working directory. It returns path
+// itself if filepath.Abs does not lead to that file: ".." may follow a symbolic link, or the
+// process may lack access to a parent directory.
+func absolutePath(path string) string {
+	absolute, err := filepath.Abs(path)
+	if err != nil {
+		return path
+	}
+
+	want, wantErr := os.Stat(path)
+	got, gotErr := os.Stat(absolute)
+	if wantErr != nil || gotErr != nil || !os.SameFile(got, want) {
+		return path
+	}
+	return absolute
 }
 
 // expandHome replaces a first element ~ by the home directory, if there is one.

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -86,5 +87,25 @@ func TestFilesStayTheSameAfterChdir(t *testing.T) {
 	write(t, filepath.Join(home, "first", "password"), "renewed")
 	if got := settingsOf(t, cfg); got.user != "first" || got.password != "renewed" {
 		t.Errorf("got %s with the password %s, want first with renewed", got.user, got.password)
+	}
+}
+
+// Many deploys start a program in a link to its release.
+func TestParentOfALinkedWorkingDirectory(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("Windows removes .. from a path without following links")
+	}
+	home := isolateEnvironment(t)
+	writeContext(t, home, "beside the link", "password")
+	write(t, filepath.Join(home, "password"), "p")
+	writeContext(t, filepath.Join(home, "releases"), "beside the release", "password")
+	write(t, filepath.Join(home, "releases", "password"), "p")
+	natstest.Check(t, os.Mkdir(filepath.Join(home, "releases", "5"), 0o700))
+	natstest.Check(t, os.Symlink(filepath.Join("releases", "5"), filepath.Join(home, "current")))
+	t.Chdir(filepath.Join(home, "current"))
+
+	cfg := natstest.Must(Context("../client.json")(fabric.Config{}))(t)
+	if got, want := settingsOf(t, cfg).user, "beside the release"; got != want {
+		t.Errorf("got the context %s, want that %s", got, want)
 	}
 }
