@@ -101,6 +101,11 @@ func (r *restore) deleteLeftover(ctx context.Context, name string) error {
 	if !r.isLeftover(info, kind) {
 		return fmt.Errorf("%w, and a program has begun to use the stream: stop that program", ErrExists)
 	}
+
+	if kind == streamcopy.Unmarked && info.State.Consumers > 0 {
+		r.Warn("stream %s has never held a message, so it is replaced, and its consumers by the saved ones; "+
+			"restart the programs that read it", name)
+	}
 	return r.Client.DeleteStream(ctx, name)
 }
 

@@ -45,3 +45,18 @@ func TestRestoreReplacesOnlyAnUnusedStream(t *testing.T) {
 		}
 	})
 }
+
+func TestRestoreWarnsOfTheConsumersOfAnUnusedStream(t *testing.T) {
+	natstest.Medium(t)
+	withFabric(t, func(t *testing.T, s *site) {
+		s.create(jetstream.StreamConfig{Name: "S"}, 1)
+		file := open(t, s.save(s.source("S")))
+
+		s.loseAllBut()
+		recreated := s.create(jetstream.StreamConfig{Name: "S"}, 0)
+		natstest.Must(recreated.CreateConsumer(s.ctx(), jetstream.ConsumerConfig{Durable: "audit"}))(t)
+
+		natstest.Check(t, Restore(s.ctx(), file, s.target()))
+		s.wantWarnings("stream S has never held a message")
+	})
+}
