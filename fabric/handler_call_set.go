@@ -82,12 +82,14 @@ func (s *callSet) finishingWorkers(yield func(*workerState) bool) {
 
 // awaitHandlers waits for the calls that were asked to finish, but not for a handler that is the
 // caller. It waits only briefly for handlers whose contexts have ended, so that one that ignores
-// its context cannot keep the node.
-func (tp *transport) awaitHandlers(ctx context.Context) {
+// its context cannot keep the node. It reports whether handlers have used up the time of ctx.
+func (tp *transport) awaitHandlers(ctx context.Context) (timedOut bool) {
 	caller, owner := inside.Goroutine(), workerOf(ctx)
 	var giveUp time.Time
+	running := false
 	_ = tp.poll(ctx, func() bool { // the caller counts what is left
-		running, hasTime := false, false
+		running = false
+		hasTime := false
 		for w := range tp.handlers.calls.finishingWorkers {
 			if w.goroutine.Load() == caller {
 				continue
@@ -113,4 +115,5 @@ func (tp *transport) awaitHandlers(ctx context.Context) {
 		}
 		return time.Now().After(giveUp)
 	})
+	return running && ctx.Err() != nil
 }

@@ -289,6 +289,19 @@ func TestLeaveReleasesThePIDAfterSlowReports(t *testing.T) {
 	})
 }
 
+func TestLeaveReleasesThePIDAfterASlowHandler(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, _, b := joinTwo(t, s)
+		defer inboxReaders["Handle"].start(t, b, func(ctx context.Context, m *fabric.Message) ([]byte, error) {
+			return handlerTaking(time.Minute)(fabric.Held(ctx), m)
+		})()
+		sendNumbered(t, a, fabric.Fast, 1)
+		time.Sleep(time.Second)
+
+		natstest.Check(t, b.Leave(within(t, time.Second)))
+	})
+}
+
 // Several workers wait for the same timer. If one of them waited for a mutex instead, fake time would
 // stand still.
 func TestServeStopsWhileItsServerIsSilent(t *testing.T) {
