@@ -2,6 +2,7 @@ package contract
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -30,14 +31,28 @@ func (c *outageCell) term() *election.Term {
 // job returns a term that has begun a run.
 func (c *outageCell) job() *election.Term { return startJob(c.t.Context(), c.t, c.election()) }
 
-// startJob begins a run of e's job, and returns its term. The run lasts until ctx is done.
+// beginInJob is begin for a call that stores a job's progress. Such a call retries until the
+// context of Once is done, so that gets the call's timeout.
+func (c *outageCell) beginInJob() (context.Context, *election.Term) {
+	once, cancel := context.WithCancel(c.t.Context())
+	term := startJob(once, c.t, c.election())
+	ctx := c.begin()
+	time.AfterFunc(outageCallTimeout, cancel)
+	return ctx, term
+}
+
+// startJob begins a run of e's job, and returns its term. The run lasts until ctx is done or
+// the node leaves, even if the term is lost.
 func startJob(ctx context.Context, t *testing.T, e *election.Election) *election.Term {
 	began := make(chan *election.Term, 1)
 	done := natstest.Go(func() error {
-		return errorOf(e.Once(ctx, time.Hour, func(_ context.Context, term *election.Term) error {
+		return errorOf(e.Once(ctx, time.Hour, func(jobCtx context.Context, term *election.Term) error {
 			began <- term
-			<-ctx.Done()
-			return ctx.Err()
+			<-jobCtx.Done()
+			if !errors.Is(context.Cause(jobCtx), election.ErrResigned) {
+				<-ctx.Done()
+			}
+			return context.Cause(jobCtx)
 		}))
 	})
 
