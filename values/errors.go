@@ -21,11 +21,10 @@ var (
 	ErrFull = valuestore.ErrFull
 )
 
-// A refusal is an error that follows from the record with revision rev, and so counts only if the
-// read of that record was current.
-type refusal struct {
-	err error
-	rev uint64
-}
+// errChanged means that a key has changed between its read and the confirmation of the leader.
+var errChanged = errors.New("the key has just changed")
+
+// A refusal is an error that follows from a record, and so counts only if its read was current.
+type refusal struct{ err error }
 
 func (r *refusal) Error() string { return r.err.Error() }
