@@ -75,6 +75,29 @@ func TestValuesLeaveRoomForLeases(t *testing.T) {
 	}
 }
 
+func TestShortValuesThatGrowLeaveRoomForLeases(t *testing.T) {
+	natstest.Long(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		const capacity, keys = 1 << 20, 400
+		set := open(t, s, "a", smallBucket)
+		for i := range keys {
+			put(t, set, fmt.Sprint(i), "")
+		}
+
+		var wg sync.WaitGroup
+		for i := range keys {
+			wg.Go(func() {
+				wantError(t, "Put", nodetest.Unless(values.ErrFull, errorOf(set.Put(t.Context(), fmt.Sprint(i), make([]byte, 1800)))), nil)
+			})
+		}
+		wg.Wait()
+
+		if got := bucketBytes(t, s.Connect()); got < capacity*45/100 || got > capacity*55/100 {
+			t.Errorf("the bucket holds %d of %d bytes, want about half", got, capacity)
+		}
+	})
+}
+
 func TestBurstOfWritesCostsNoLease(t *testing.T) {
 	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {

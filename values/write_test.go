@@ -13,6 +13,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/memcluster"
 	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 	"github.com/natsfabric/natsfabric/values"
 )
@@ -68,6 +69,24 @@ func TestRepeatedPutTakesOneRoundTrip(t *testing.T) {
 		put(t, set, "k", "2")
 		if took := time.Since(began); took != twoTrips/2 {
 			t.Errorf("Put took %v, want %v", took, twoTrips/2)
+		}
+	})
+}
+
+func TestValueThatGrowsALittleNeedsNoCheckOfTheRoom(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		link := s.Link()
+		set := setOf(t, join(t, link, "a"))
+		link.Delay(10 * time.Millisecond)
+		timePut := func(value string) time.Duration {
+			began := time.Now()
+			put(t, set, "k", value)
+			return time.Since(began)
+		}
+
+		timePut("8")
+		if want, got := timePut("9"), timePut("10"); got != want {
+			t.Errorf("a longer value took %v, want %v like one of the same length", got, want)
 		}
 	})
 }
@@ -200,5 +219,35 @@ func TestInventedTokenIsRefused(t *testing.T) {
 		for _, token := range []uint64{0, put(t, set, "k", "1").Revision + 1000} {
 			wantError(t, "Put", errorOf(set.Fenced(token).Put(t.Context(), "k", nil)), values.ErrFenced)
 		}
+	})
+}
+
+// With replicas, a call that writes nothing must confirm its read, during which the key changes.
+func TestCallsThatWriteNothingEndWhileTheKeyKeepsChanging(t *testing.T) {
+	natstest.Medium(t)
+	memcluster.Bubble(t, func(t *testing.T, c *memcluster.Cluster) {
+		near, far := c.Link(0), c.Link(1)
+		node := joinCluster(t, near, "a")
+		tokens := twoTokens(t, node)
+		busy, set := setOf(t, node).Fenced(tokens[1]), setOf(t, joinCluster(t, far, "b"))
+		first := put(t, busy, "k", "1")
+		near.Delay(10 * time.Millisecond)
+		far.Delay(20 * time.Millisecond)
+
+		running, stop := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		defer stop()
+		wg.Go(func() {
+			for running.Err() == nil {
+				wantError(t, "the holder's Put", errorOf(busy.Put(t.Context(), "k", []byte("2"))), nil)
+			}
+		})
+		time.Sleep(100 * time.Millisecond)
+
+		const timeout = 2 * time.Second
+		wantError(t, "PutIf", errorOf(set.PutIf(natstest.Within(t, timeout), "k", nil, first.Revision)), values.ErrConflict)
+		wantError(t, "a former holder's Put", errorOf(set.Fenced(tokens[0]).Put(natstest.Within(t, timeout), "k", nil)), values.ErrFenced)
+		wantError(t, "the holder's Get", errorOf(set.Fenced(tokens[1]).Get(natstest.Within(t, timeout), "k")), nil)
 	})
 }

@@ -35,6 +35,7 @@ type Room struct {
 	store   *Store
 	session *lease.Session
 	growth  chan struct{} // that of nodeState
+	spare   *allowance    // that of nodeState
 	freeing atomic.Bool   // the markers of a sweep are being written, or have not expired yet
 
 	// The set had no deleted key up to revision searchedRev. growth guards both fields.
@@ -51,10 +52,11 @@ type Need struct {
 func (n Need) grows() bool { return n.NewKey || n.Size > n.OldSize }
 
 // Acquire returns when there is room for a write, after which the caller must call release. A node
-// makes one write at a time that needs room, so that the limits hold in a burst. If the error does
-// not wrap [ErrFull], a retry may succeed.
+// makes one write at a time that needs more room than its [allowance], so that the limits hold in a
+// burst. If the error does not wrap [ErrFull], a retry may succeed.
 func (m *Room) Acquire(ctx context.Context, need Need) (release func(), err error) {
-	if !need.grows() && need.Size <= MaxShortValue {
+	replacesByShort := !need.NewKey && need.Size <= MaxShortValue
+	if replacesByShort && (!need.grows() || m.spare.spend(int64(need.Size-need.OldSize))) {
 		return func() {}, nil
 	}
 
@@ -84,8 +86,14 @@ func (m *Room) check(ctx context.Context, need Need) error {
 		return err
 	}
 
+	// The second half of the space below Grow is as large as the allowances of 64 nodes.
+	limits := valuerecord.LimitsOf(use.Capacity)
+	if use.Bytes < limits.Grow/2 {
+		m.spare.grant(limits.Value)
+	}
+
 	const advice = "delete values, or raise the limit of the bucket or the account if it has one"
-	switch limits := valuerecord.LimitsOf(use.Capacity); {
+	switch {
 	case need.NewKey && use.Keys >= valuerecord.MaxKeys:
 		return fmt.Errorf("%w: the set has %d keys; delete some, or use several sets", ErrFull, use.Keys)
 	case need.grows() && use.Bytes >= limits.Grow, use.Bytes >= limits.Replace:

@@ -19,6 +19,7 @@ import (
 type nodeState struct {
 	values *kv.ValueStore
 	growth chan struct{} // capacity 1: full from a check of the bucket's size until its write ends
+	spare  allowance
 }
 
 // A Store is one node's handle on the records of one set. It is safe for concurrent use.
@@ -41,7 +42,7 @@ func New(session *lease.Session, name string) *Store {
 	state, _ := session.State()
 
 	s := &Store{Name: name, Bucket: session.Bucket(), Values: node.values, Passive: errors.Is(state.Err, lease.ErrPassive)}
-	s.Room = &Room{store: s, session: session, growth: node.growth}
+	s.Room = &Room{store: s, session: session, growth: node.growth, spare: &node.spare}
 	return s
 }
 
