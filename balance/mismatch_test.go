@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"cmp"
 	"errors"
 	"strings"
 	"testing"
@@ -22,6 +23,7 @@ func TestMismatchNamesTheSettings(t *testing.T) {
 		natstest.RunBubble(t, want, func(t *testing.T, s *natstest.Server) {
 			joinGroup(t, s, "a", tt.group)
 			tt.member.Group = "g"
+			tt.member.Mode = cmp.Or(tt.member.Mode, Overlap)
 			err := Run(t.Context(), nodeOn(t, s.Link(), "b"), tt.member, untilCanceled)
 			if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), ": "+want+";") {
 				t.Fatalf("Run = %v, want ErrMismatch with %q", err, want)

@@ -109,6 +109,7 @@ func TestZoneConfig(t *testing.T) {
 		"not a name":    {PerZone: true, Partitions: 8, Zone: "eu.west"},
 		"passive":       {PerZone: true, Partitions: 8, Zone: "eu.west", Passive: true},
 	} {
+		cfg.Mode = Overlap // so that only the zone can be refused
 		if _, err := cfg.withDefaults(); !errors.Is(err, ErrConfig) {
 			t.Errorf("%s: %v, want ErrConfig", name, err)
 		}
@@ -118,6 +119,7 @@ func TestZoneConfig(t *testing.T) {
 		"passive, without a zone": {PerZone: true, Partitions: 8, Passive: true},
 		"spread only":             {Partitions: 8, Zone: "eu.west"},
 	} {
+		cfg.Mode = Overlap
 		if _, err := cfg.withDefaults(); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -33,7 +33,7 @@ func TestTimesThatPassDuringARun(t *testing.T) {
 			skip, nil, func(h *jobHosts) { h.at(198); h.server.Stop(); h.at(204); h.server.Start() }, "ok ok", "60 240", true,
 		},
 		"are skipped across a deployment": {
-			skip, nil, func(h *jobHosts) { h.stopAll(); h.follow("c") }, "interrupted ok ok", "60 130 240", true,
+			skip, nil, func(h *jobHosts) { h.stopAll(); h.follow("c") }, "interrupted ok ok", "60 135 240", true, // after FinishTimeout
 		},
 		"leave nothing behind in a deleted job": {
 			skip, nil, func(h *jobHosts) { h.at(210); h.deleteJob(); h.follow("c") }, "ok", "60 240", false,
