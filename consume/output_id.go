@@ -46,7 +46,7 @@ func (oc *outputCommitter) setOutputIDs(m *Message, outputs []*nats.Msg) {
 func contentHash(prefix string, out *nats.Msg) [sha256.Size]byte {
 	text := fmt.Appendf(nil, "%q%q%x", prefix, out.Subject, sha256.Sum256(out.Data))
 	for _, key := range slices.Sorted(maps.Keys(out.Header)) {
-		if !strings.EqualFold(key, "traceparent") {
+		if !strings.EqualFold(key, "traceparent") && !strings.EqualFold(key, "tracestate") {
 			text = fmt.Appendf(text, "%q%q", key, out.Header[key])
 		}
 	}

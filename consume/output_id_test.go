@@ -26,7 +26,7 @@ func TestAtLeastOnceDropsOnlyEqualOutputs(t *testing.T) {
 		handle := func(pid string, outputs ...output) *process {
 			p := d.start(pid, cfg, func(_ context.Context, m *Message) error {
 				for _, out := range outputs {
-					header := nats.Header{"traceparent": {pid}, "Tenant": {out.tenant}}
+					header := nats.Header{"traceparent": {pid}, "tracestate": {pid}, "Tenant": {out.tenant}}
 					m.PublishMsg(&nats.Msg{Subject: "bills.of." + out.to, Data: fmt.Append(nil, out.data), Header: header})
 				}
 				return nil
