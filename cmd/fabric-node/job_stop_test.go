@@ -5,6 +5,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -78,6 +79,9 @@ func TestEmptyPipeIsNotPassedOn(t *testing.T) {
 		"an open pipe cannot be read":          {program: "cat", want: 1},
 		"an open pipe does not affect others":  {program: "true", want: exit.OK},
 		"a closed pipe is the end of an input": {closed: true, program: "cat", want: exit.OK},
+		"a shell would miss its script":        {program: "/bin/sh -e", want: exit.Usage},
+		"so would one with arguments":          {program: "sh -s web-1", want: exit.Usage},
+		"a shell has its command":              {program: "sh -c true", want: exit.OK},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, w, err := os.Pipe()
@@ -88,7 +92,7 @@ func TestEmptyPipeIsNotPassedOn(t *testing.T) {
 				w.Close()
 			}
 
-			wrapper := command(t, "lock", "-k", "shop", "-s", url, "deploy", "--", tt.program)
+			wrapper := command(t, strings.Fields("lock -k shop -s "+url+" deploy -- "+tt.program)...)
 			wrapper.Stdin = r
 			wrapper.start().exits(tt.want)
 		})
