@@ -29,7 +29,7 @@ func TestServicesWaitForTheirServer(t *testing.T) {
 	var services []*proc
 	for _, line := range []string{
 		"lead a" + serve + "-- sleep 100", "lead b --once 1h" + serve + "-- sleep 100", "cron @daily c" + serve + "-- true",
-		"balance" + serve + "-- sleep 100", "consume ORDERS --group orders --key-token 2" + serve + "-- true", "pipe" + serve + "-- sleep 100", "run" + serve, "web" + serve,
+		"balance -p crawl" + serve + "-- sleep 100", "consume ORDERS --group orders --key-token 2" + serve + "-- true", "pipe" + serve + "-- sleep 100", "run" + serve, "web" + serve,
 	} {
 		services = append(services, start(line))
 	}
