@@ -263,3 +263,22 @@ func TestResyncDoesNotBringBackADeletedRecord(t *testing.T) {
 		}
 	})
 }
+
+// A challenger ignores a record that seems old, so a read that may be stale must not erase its time.
+func TestWatchRecordKeepsTheTimeOfItsRead(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		b, _, _ := opened(t, s)
+		natstest.Must(b.Put(t.Context(), kv.Write{Key: "k.1", Value: []byte("x"), TTL: time.Second}))(t)
+		w := natstest.Must(b.WatchRecord(t.Context(), "k.1"))(t)
+		defer w.Close()
+
+		// The resync finds no record, which it does not believe yet.
+		time.Sleep(3 * time.Second)
+		b.ResyncWatches()
+		time.Sleep(100 * time.Millisecond)
+
+		if got, _ := w.Take(); len(got) != 1 || got[0].Stored.IsZero() {
+			t.Errorf("Take = %+v, want one entry with the time at which it was stored", got)
+		}
+	})
+}
