@@ -49,7 +49,7 @@ func (c *contractCell) checkUnmarkedDaemonIsSpared() {
 
 // checkOneSIGTERM stops a command that runs under a second wrapper, and that starts a cleanup.
 func (c *contractCell) checkOneSIGTERM() {
-	c.writeCommand(strings.Replace(workScript, "exec ", "exec fabric-node lock inner -- ", 1))
+	c.writeCommand(strings.Replace(workScript, "exec ", "exec </dev/null fabric-node lock inner -- ", 1))
 	a := c.prepare("a", workCleansUp).start()
 	c.await("started")
 	a.stop()

@@ -16,7 +16,7 @@ func TestTableOfRuns(t *testing.T) {
 		want string // from the column RETRY on
 	}{
 		{election.Run{Attempt: 1, Ended: at, Failure: "exit code 3", RetryAt: retryAt}, "0 0 exit code 3; retry after 1m0s"},
-		{election.Run{Attempt: 1, Retry: 1}, "1 0 crashed: its process was killed or lost its lease"},
+		{election.Run{Attempt: 1, Retry: 1}, "1 0 crashed: its process was killed, or lost its lease or NATS"},
 		{election.Run{Attempt: 2, Retry: 1, Ended: at, Failure: "exit code 3", RetryAt: retryAt}, "1 1 exit code 3; not retried"},
 		{election.Run{Attempt: 1, Ended: at, AskedToStop: true}, "0 0 ok, after a request to stop"},
 	}
