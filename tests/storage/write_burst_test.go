@@ -251,21 +251,32 @@ func TestHandoversDoNotWaitForCheckpoints(t *testing.T) {
 		Put(context.Context, string, []byte) error
 	}
 	type work func(context.Context, values) error
-	for name, run := range map[string]func(context.Context, *slowFabric, *fabric.Node, work) error{
-		"term": func(ctx context.Context, f *slowFabric, node *fabric.Node, w work) error {
-			return f.election(node, "e").Lead(ctx, func(ctx context.Context, term *election.Term) error { return w(ctx, term) })
-		},
-		"partition": func(ctx context.Context, _ *slowFabric, node *fabric.Node, w work) error {
-			cfg := balance.Config{Group: "g", Mode: balance.StrictIndex, Partitions: 1}
-			return balance.Run(ctx, node, cfg, func(ctx context.Context, task *balance.Task) error { return w(ctx, task) })
-		},
+	term := func(ctx context.Context, f *slowFabric, node *fabric.Node, w work) error {
+		return f.election(node, "e").Lead(ctx, func(ctx context.Context, term *election.Term) error { return w(ctx, term) })
+	}
+	partition := func(ctx context.Context, _ *slowFabric, node *fabric.Node, w work) error {
+		cfg := balance.Config{Group: "g", Mode: balance.StrictIndex, Partitions: 1}
+		return balance.Run(ctx, node, cfg, func(ctx context.Context, task *balance.Task) error { return w(ctx, task) })
+	}
+	for name, row := range map[string]struct {
+		run       func(context.Context, *slowFabric, *fabric.Node, work) error
+		hasStored bool // the old holder has stored a value before the burst
+		limit     time.Duration
+	}{
+		"term":      {run: term, limit: 2 * time.Second},
+		"partition": {run: partition, hasStored: true, limit: 2 * time.Second},
+		// Its first Put also writes and confirms the fence. The burst takes 20 s.
+		"partition without a fence": {run: partition, limit: 4 * time.Second},
 	} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			f := newSlowFabric(t, s, 2)
 			first, stopFirst := context.WithCancel(f.ctx)
 			burstBegun, resumed := make(chan struct{}), make(chan string, 1)
 			f.work.Go(func() {
-				_ = run(first, f, f.nodes[0], func(ctx context.Context, v values) error {
+				_ = row.run(first, f, f.nodes[0], func(ctx context.Context, v values) error {
+					if row.hasStored {
+						_ = v.Put(ctx, "k", []byte("first"))
+					}
 					<-burstBegun
 					_ = v.Put(fabric.Held(ctx), "k", []byte("waits when the handover begins"))
 					<-ctx.Done()
@@ -274,7 +285,7 @@ func TestHandoversDoNotWaitForCheckpoints(t *testing.T) {
 			})
 			time.Sleep(5 * time.Second)
 			f.work.Go(func() {
-				_ = run(f.ctx, f, f.nodes[1], func(ctx context.Context, v values) error {
+				_ = row.run(f.ctx, f, f.nodes[1], func(ctx context.Context, v values) error {
 					value, err := v.Get(ctx, "k")
 					resumed <- string(value)
 					return f.hold(ctx, err)
@@ -291,8 +302,8 @@ func TestHandoversDoNotWaitForCheckpoints(t *testing.T) {
 			got := natstest.Await(t, "the next holder", resumed)
 			took := time.Since(began)
 			t.Logf("the handover took %v", took)
-			if got != "last" || took > 2*time.Second {
-				t.Errorf("the next holder read %q after %v, want the last checkpoint within 2s", got, took)
+			if got != "last" || took > row.limit {
+				t.Errorf("the next holder read %q after %v, want the last checkpoint within %v", got, took, row.limit)
 			}
 		})
 	}
