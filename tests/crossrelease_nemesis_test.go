@@ -6,11 +6,13 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"os/signal"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -151,7 +153,20 @@ func runNemesisMember(text string) error {
 	wg.Wait()
 	bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
-	return m.node.Leave(bounded)
+	return withoutUnfinishedMessages(m.node.Leave(bounded))
+}
+
+// withoutUnfinishedMessages removes the count of unfinished messages from an error of Leave. Members
+// stop while their peers are unreachable or stopping too, and the checker accounts for each message.
+func withoutUnfinishedMessages(err error) error {
+	joined, ok := err.(interface{ Unwrap() []error })
+	if !ok {
+		return err
+	}
+	return errors.Join(slices.DeleteFunc(slices.Clone(joined.Unwrap()), func(err error) bool {
+		_, unfinished := errors.AsType[*fabric.DrainError](err)
+		return unfinished
+	})...)
 }
 
 func (m *nemesisProcess) logEvents(ctx context.Context) {
