@@ -183,6 +183,7 @@ var memoryRows = []memoryRow{
 	{"balance.Delete", func(c *memoryCall) { c.keepFailure(balance.Delete(c.ctx, c.a, c.str("routed"))) }},
 	{"consume.Message.Publish", func(c *memoryCall) { c.consumed.Publish(c.str("out.ada"), c.data()) }},
 	{"consume.Message.PublishMsg", func(c *memoryCall) { c.consumed.PublishMsg(c.natsMsg("out.ada")) }},
+	{"consume.ReadGroup", func(c *memoryCall) { c.keep(consume.ReadGroup(c.ctx, c.a, c.str("readers"))) }},
 	{"consume.ParseStart", func(c *memoryCall) { c.keep(consume.ParseStart(c.str("2026-12-24T18:00:00+01:00"))) }},
 
 	// Locks and status.
