@@ -68,12 +68,13 @@ func (c storeChoice) lastingDir() string {
 	return c.dir
 }
 
-// describe returns a clause that names the directory, or "" if the store is temporary.
+// describe returns a clause that names the directory, or "" if the store is temporary. It begins
+// with a space, because a port that is followed by punctuation is hidden like a password.
 func (c storeChoice) describe() string {
 	if c.lastingDir() == "" {
 		return ""
 	}
-	return "; data in " + advice.Quote(c.dir)
+	return " (data in " + advice.Quote(c.dir) + ")"
 }
 
 // explain adds a hint to the error of a start, if the default store has caused it.

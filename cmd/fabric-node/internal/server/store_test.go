@@ -96,3 +96,10 @@ func TestUnusableDefaultStoreNamesTheFlags(t *testing.T) {
 		}
 	}
 }
+
+func TestNoteOfTheStoreKeepsThePortReadable(t *testing.T) {
+	note := "server ready at nats://127.0.0.1:4222" + storeChoice{dir: "/var/lib/fabric"}.describe()
+	if got := new(cli.App).Redact(note); got != note {
+		t.Errorf("the note is shown as %q, want %q", got, note)
+	}
+}
