@@ -78,7 +78,7 @@ func (r *leadRun) restart(p *leadProcess) {
 	r.t.Helper()
 	r.kills++
 
-	p.process = launch(r.t, p.url, "lead", "x", "-p", p.pid+"-"+strconv.Itoa(r.kills), "--ttl", leadTTL.String(), "--grace", "300ms", "--timeout", "10s",
+	p.process = launch(r.t, p.url, "lead", "x", "-i", p.pid+"-"+strconv.Itoa(r.kills), "--ttl", leadTTL.String(), "--grace", "300ms", "--timeout", "10s",
 		"--retry", "--", "env", leadEnv+"="+r.dir, must(os.Executable()))
 }
 
