@@ -16,7 +16,7 @@ import (
 
 type (
 	gobTree struct {
-		hidden   int
+		_        int // gob skips this field and the next
 		Ignored  func()
 		When     time.Time
 		Amount   *big.Int

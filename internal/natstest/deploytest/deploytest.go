@@ -56,7 +56,7 @@ func Replica(ctx context.Context, cfg fabric.Config, done func(item string)) err
 	if err != nil {
 		return err
 	}
-	defer node.Leave(ctx) //nolint:errcheck // as in the manual
+	defer node.Leave(ctx)
 
 	sweeps, err := election.New(node, election.Config{Name: "sweep"})
 	if err != nil {
