@@ -318,6 +318,8 @@ var panicExemptions = map[string]string{
 	"consume.Config.OnSkip":         "it runs in a goroutine of the library",
 	"status/prom.Mail":              "it holds nothing",
 	"status/probe.Process.Ready":    "it holds nothing",
+
+	"status/web.Config.CompleteAdvice": "it holds nothing",
 }
 
 func TestPanicContractIsComplete(t *testing.T) {

@@ -178,6 +178,7 @@ func changeGroup(stored balance.Config, stop bool, changed balance.Config) setti
 	return func(f *settingsFabric) (bool, error) {
 		joinGroup := func(n *fabric.Node, cfg balance.Config) (*balance.Group, error) {
 			cfg.Group = "g"
+			cfg.Mode = cmp.Or(cfg.Mode, balance.Overlap)
 			cfg.OnChange = func(balance.Share) {}
 			return balance.Join(natstest.Within(f.t, nodetest.WaitTimeout), n, cfg)
 		}
@@ -294,6 +295,6 @@ func (f *settingsFabric) mailboxHas(m fabric.Mailbox) bool {
 	stream := natstest.Must(f.js.Stream(f.t.Context(), "fab_t_production_mail"))(f.t)
 	limits := stream.CachedInfo().Config
 	box := natstest.Must(stream.Consumer(f.t.Context(), "mb-a"))(f.t).CachedInfo().Config
-	return limits.MaxMsgsPerSubject == int64(m.Quota) || limits.MaxBytes == m.Bytes || limits.MaxAge == m.Age ||
+	return limits.MaxMsgsPerSubject == int64(m.Quota) || limits.MaxBytes == m.Bytes || m.Age > 0 && limits.MaxAge == m.Age ||
 		box.MaxAckPending == m.InFlight || m.Ends && box.InactiveThreshold < fabric.DefaultMailAge
 }

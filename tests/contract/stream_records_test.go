@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -69,12 +69,12 @@ func TestOwnRecordsReachNoHandler(t *testing.T) {
 				t.Errorf("got the lag %+v, want none", lag)
 			}
 
-			// A member of 0.9.0 can be stuck on a record, so the request to skip one is not refused.
+			// No member can be stuck on a record, so the request to skip one is refused.
 			if !tt.unmarked && !tt.partitioned {
 				fence := natstest.Must(out.GetLastMsgForSubject(t.Context(), "out.fence"))(t)
 				err := consume.SkipMessage(natstest.Within(t, time.Second), c.a, cfg, fence.Sequence)
-				if err != nil && strings.Contains(err.Error(), "excludes subject") {
-					t.Errorf("SkipMessage of the fence = %v, want that it belongs to a partition", err)
+				if !errors.Is(err, consume.ErrNoMessage) {
+					t.Errorf("SkipMessage of the fence = %v, want ErrNoMessage", err)
 				}
 			}
 		})

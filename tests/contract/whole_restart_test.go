@@ -54,9 +54,9 @@ func TestWorkNeedsNoLongLivedMember(t *testing.T) {
 		changes := map[string]deployment{}
 		for name, cfg := range map[string]group{
 			"Mode":            {Partitions: 4, Mode: balance.StrictEpoch},
-			"Layout":          {Workers: 2, Layout: balance.Sticky},
-			"no partitions":   {Workers: 2},
-			"PerZone":         {Partitions: 4, PerZone: true, Zone: "z"},
+			"Layout":          {Workers: 2, Layout: balance.Sticky, SharedKeys: true},
+			"no partitions":   {Workers: 2, SharedKeys: true},
+			"PerZone":         {Partitions: 4, PerZone: true, Zone: "z", SharedKeys: true},
 			"more partitions": {Partitions: 8},
 			"FixedPartitions": {Partitions: 3, FixedPartitions: true},
 			"own settings":    {Partitions: 4, Workers: 2, Weight: 3, Zone: "z"},
