@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/balance"
@@ -54,7 +53,8 @@ func TestPartitionsThatNobodyReportsOn(t *testing.T) {
 	})
 }
 
-// A late write brings back the membership of a consumer that has left, while its node stays.
+// A late write brings back the membership of a consumer that has left, while its node stays. That
+// can happen to a member of release 0.21.0, whose writes do not expect the record's revision.
 func TestPartitionsOfAConsumerThatHasLeft(t *testing.T) {
 	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
@@ -65,9 +65,7 @@ func TestPartitionsOfAConsumerThatHasLeft(t *testing.T) {
 		late := natstest.Must(bucket.GetLastMsgForSubject(t.Context(), "$KV.fab_shop_production.g.bills.a"))(t)
 		stop()
 
-		late.Header.Del(nats.MsgIdHdr) // the attempt on an earlier connection has had another ID
-		write := &nats.Msg{Subject: late.Subject, Header: late.Header, Data: late.Data}
-		natstest.Must(s.Connect().RequestMsg(write, time.Second))(t)
+		natstest.Must(o.js.Publish(t.Context(), late.Subject, late.Data))(t)
 
 		if _, got := o.after(40*time.Second, status.CodeConsumerUnreported); got[0].PID != "a" {
 			t.Errorf("the problem is %+v, want one of a", got[0])
