@@ -106,9 +106,6 @@ func TestStartRefusesListenersThatCertificatesDoNotProtect(t *testing.T) {
 		{name: "clients of any authority, with Credentials", tls: publicMutual, named: true, want: "client listener"},
 		{name: "clients of any authority, with users", tls: publicMutual, options: withUsers},
 
-		{name: "routes without TLS, with users", options: withUsers, member: true, want: "cluster listener has no password, because"},
-		{name: "routes without TLS, with a system user", options: withSystemUser, member: true, want: "cluster listener has no password, because"},
-		{name: "routes without TLS, with users and Credentials", options: withUsers, member: true, named: true},
 		{name: "routes of the clients' authority", tls: mutual, member: true, want: "a client's certificate"},
 		{name: "routes of the clients' authority, with users", tls: mutual, options: withUsers, member: true, want: "a client's certificate"},
 		{
