@@ -150,7 +150,7 @@ func (c interruptedCall) isDrainError() bool {
 // hasNoEffect reports whether the call only reads or waits. A job also stores that its run has begun.
 func (r outageRow) hasNoEffect() bool {
 	isJob := slices.Contains([]string{"election.Election.Once", "election.Election.OnceAt", "election.Election.RunNow"}, r.name)
-	return !isJob && (r.want == readCall || r.want == readCall.waiting())
+	return !isJob && !slices.Contains(writeAfterRead, r.name) && (r.want == readCall || r.want == readCall.waiting())
 }
 
 // writes reports whether the call stores something. A request does not.

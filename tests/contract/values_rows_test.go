@@ -65,6 +65,12 @@ var valuesOutageRows = []outageRow{
 	}},
 }
 
+// writeAfterRead has the rows that fail like reads in an outage, but that can be interrupted in
+// their write. A Get with a token stores that token.
+var writeAfterRead = []string{
+	"values.Set.Get with a token", "values.Set.Put", "values.Set.PutIf", "values.Set.Update", "values.Set.Delete", "values.Set.DeleteIf",
+}
+
 func firstViewError(ctx context.Context, set *values.Set, prefix string) error {
 	for _, err := range set.Watch(ctx, prefix) {
 		return err
