@@ -113,7 +113,7 @@ func checkDotted(field, name string) error {
 	return nil
 }
 
-// Dotted reports whether a PID has a dot. Processes of level 1 do not know such PIDs.
+// Dotted reports whether a PID has a dot.
 func Dotted(pid string) bool { return strings.IndexByte(pid, '.') >= 0 }
 
 // WritePID returns a PID as it is written in subjects, keys and names of consumers: with '=' instead of

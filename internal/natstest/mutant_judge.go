@@ -27,8 +27,9 @@ type suiteResult struct {
 }
 
 // A mutantJudge decides whether one suite catches mutants. A mutant may make the suite hang, so it
-// needs a timeout. No fixed one would fit, because a suite may build the previous release first, and
-// the machine may be busy. So the timeout follows from how long the suite takes without a mutant.
+// needs a timeout. No fixed one would fit, because a suite may build the previous release first,
+// and the machine may be busy. So the timeout follows from how long the suite takes without a
+// mutant.
 type mutantJudge struct {
 	timeout time.Duration // 0 until the suite has passed without a mutant
 }

@@ -49,8 +49,8 @@ func Collector(node *fabric.Node) prometheus.Collector {
 	return newCollector(gauge.Process, prometheus.Labels{"fabric": source.Fabric()}, func() (string, []gauge.Sample) { return "", source.Read() })
 }
 
-// Mail collects the metrics of durable messages from snapshots. last returns the latest snapshot, or nil.
-// [Fabric] includes the same metrics, and reads its own snapshots.
+// Mail collects the metrics of durable messages from snapshots. last returns the latest snapshot,
+// or nil. [Fabric] includes the same metrics, and reads its own snapshots.
 func Mail(last func() *status.Fabric) prometheus.Collector {
 	return newCollector(gauge.Mail, nil, func() (string, []gauge.Sample) {
 		if f := last(); f != nil {

@@ -8,8 +8,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// A node tells a remote of CloseRemote and Add with requests of these types. A node of an earlier release refuses
-// them like any request, whereas it would put a plain message into its Inbox.
+// A node tells a remote of CloseRemote and Add with requests of these types.
 const (
 	typeClose  = "ClusterClose"
 	typeReopen = "ClusterReopen"
@@ -38,9 +37,7 @@ func (n *Node) CloseRemote(r Remote) {
 
 // reopen undoes CloseRemote on both sides. It tells r first, so that r does not drop this node's next message.
 func (n *Node) reopen(ctx context.Context, r Remote) error {
-	err := n.notify(ctx, r, typeReopen)
-	_, refused := errors.AsType[*fabric.RemoteError](err) // by an earlier release, which has closed nothing
-	if err != nil && !refused {
+	if err := n.notify(ctx, r, typeReopen); err != nil {
 		return err
 	}
 	n.tracker.reopenRemote(r)

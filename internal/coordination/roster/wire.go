@@ -160,7 +160,7 @@ func decodeAnnouncement(data []byte) (a announcement, err error) {
 			a.Suspects[pid] = r.uint()
 		}
 	}
-	if !r.bad && len(r.data) > 0 { // level 2 has added this; bytes after it belong to a later level
+	if !r.bad && len(r.data) > 0 { // the reports are optional, and bytes after them are ignored
 		r.readReports(a.Set)
 	}
 	if r.bad || a.PID == "" {

@@ -44,8 +44,7 @@ type attemptEntry struct {
 	// Tried has one character for each message of a batch: its attempts so far as a base 62 digit,
 	// up to maxTried, or doneMarker. Trailing zeros are left out.
 	Tried string `json:"tried,omitempty"`
-	// TriedMore has the attempts beyond maxTried, by the message's index. Releases up to 0.10.0
-	// ignore it, and so read maxTried.
+	// TriedMore has the attempts beyond maxTried, by the message's index.
 	TriedMore map[int]int `json:"tried_more,omitempty"`
 	// Attempts is how many attempts a single message had, and 0 for a batch. Releases up to 0.9.0
 	// omit it.

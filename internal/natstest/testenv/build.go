@@ -13,8 +13,8 @@ import (
 // releaseCacheVariable names the directory that ReleaseCache returns.
 const releaseCacheVariable = "FABRIC_TEST_CACHE"
 
-// ReleaseCache returns the directory for the sources and programs of the previous release. It is in the
-// user's real cache, because building them all takes many minutes.
+// ReleaseCache returns the directory for the sources and programs of the previous release. It is in
+// the user's real cache, because building them all takes many minutes.
 func ReleaseCache() string {
 	if dir := os.Getenv(releaseCacheVariable); dir != "" {
 		return dir
