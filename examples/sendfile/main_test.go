@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/natsfabric/natsfabric/fabric/fabrictest"
 )
@@ -34,6 +35,7 @@ func TestFragmentIsRefused(t *testing.T) {
 		if err := transfer(whole[:3]); err == nil {
 			t.Error("sending a fragment = nil, want an error")
 		}
+		time.Sleep(time.Second) // the sender fails first, and the receiver cleans up afterwards
 		if files, _ := os.ReadDir(dir); len(files) > 0 {
 			t.Errorf("the fragment has left %v, want no files", files)
 		}

@@ -239,15 +239,23 @@ func TestPastSnapshotNamesWhatIsNotRecorded(t *testing.T) {
 	t.Parallel()
 	c := newTestFabric(t, web.Config{}, "a")
 	c.fetch(http.MethodGet, "status.json", "") // so that the page has a snapshot, whatever the recorder has stored
-	at := "?at=" + time.Now().UTC().Format(time.RFC3339Nano)
 
-	_, _, text := c.fetch(http.MethodGet, "status.json"+at, "")
+	// The history is created in the background, and has nothing about the time before that.
+	fetchPast := func(path string) (text string) {
+		natstest.Eventually(t, "the past "+path, func() bool {
+			var code int
+			code, _, text = c.fetch(http.MethodGet, path+"?at="+time.Now().UTC().Format(time.RFC3339Nano), "")
+			return code == http.StatusOK
+		})
+		return text
+	}
+
 	var f status.Fabric
-	natstest.Check(t, json.Unmarshal([]byte(text), &f))
+	natstest.Check(t, json.Unmarshal([]byte(fetchPast("status.json")), &f))
 	if !slices.ContainsFunc(f.Unread, func(u status.Unread) bool { return u.Part == "locks" }) {
 		t.Errorf("Unread = %v, want the locks among them", f.Unread)
 	}
-	if _, _, text := c.fetch(http.MethodGet, "status.txt"+at, ""); !strings.Contains(text, "cannot show the locks") {
+	if text := fetchPast("status.txt"); !strings.Contains(text, "cannot show the locks") {
 		t.Errorf("status.txt is %q, want it to name the locks", text)
 	}
 }
