@@ -25,7 +25,7 @@ func (b *fixture) skipUntil(fixed *atomic.Bool) Handler {
 // All workers edit the record of the requests at once. If it had pages, each conflict would cost
 // several writes.
 func TestRetrySkippedTakesFewWrites(t *testing.T) {
-	natstest.Medium(t)
+	natstest.Long(t)
 	for _, keyBytes := range []int{4, 200} {
 		t.Run(fmt.Sprint("keys of ", keyBytes, " bytes"), func(t *testing.T) {
 			onOneAndThreeServers(t, func(t *testing.T, d *deployment) {

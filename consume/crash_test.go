@@ -158,7 +158,7 @@ func TestSlowSuspectPausesOtherKeysOnlyOnce(t *testing.T) {
 // All members lose their leases during each of the first attempts at a slow message. No process
 // crashes, so whichever member gets the message afterwards must not skip it.
 func TestOutagesSkipNoMessage(t *testing.T) {
-	natstest.Medium(t)
+	natstest.Long(t)
 	for _, members := range []int{1, 2} {
 		t.Run(fmt.Sprint(members, " members"), func(t *testing.T) {
 			onOneAndThreeServers(t, func(t *testing.T, d *deployment) {

@@ -55,6 +55,7 @@ func TestAnotherFabricCannotTakeAnOutput(t *testing.T) {
 
 // A release changes Output or drops it, and is rolled back. That happens twice.
 func TestReturnToAFormerOutputRepeatsNothing(t *testing.T) {
+	natstest.Long(t)
 	for name, between := range map[string]Output{
 		"from another output": {Stream: "BILLS", Progress: "bills.other"},
 		"from no output":      {},

@@ -143,6 +143,9 @@ func TestCommandsExist(t *testing.T) {
 	help, global := map[string]string{}, checkout.Run(t, bin, "--help")
 	checked := 0
 	for _, path := range checkout.Documents(t) {
+		if path == "CHANGELOG.md" {
+			continue // it names what each release has removed
+		}
 		for _, line := range commandLines(checkout.Read(t, path), `fabric-node [a-z]`) {
 			line, _, _ = strings.Cut(line, " #")
 			line, _, _ = strings.Cut(line, " -- ")
