@@ -157,6 +157,7 @@ func (c *stopCell) senderHasError() bool {
 
 func (c *stopCell) senderHasReport() bool {
 	natstest.Check(c.t, natstest.Await(c.t, "the sender's result", c.sent))
+	time.Sleep(time.Second) // Flush does not wait for the report on a message that was confirmed
 	return c.client.Flush(c.t.Context()) != nil
 }
 
