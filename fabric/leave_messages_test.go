@@ -146,6 +146,7 @@ func TestLeaveReleasesItsCallersLockForTheHandlers(t *testing.T) {
 		err := locks.Do(t.Context(), "stock", func(context.Context, *lock.Lock) error {
 			go b.Handle(handling, 1, underLock(locks, handled.handler(0)))
 			sendNumbered(t, a, fabric.Acked, 1)
+			time.Sleep(time.Second) // until the handler has asked for the lock
 			cancel()
 			return b.Leave(t.Context())
 		})
