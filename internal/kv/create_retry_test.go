@@ -15,7 +15,7 @@ import (
 )
 
 // A cluster refuses three replicas while it forms, and also when it has restarted without one of its
-// servers. A bucket with one replica would keep that number for good.
+// servers. A bucket with one replica would keep that number permanently.
 func TestCreateNeverFallsBackOnACluster(t *testing.T) {
 	for _, refusal := range []string{"no suitable peers for placement", "no suitable peers for placement, miscellaneous issue"} {
 		natstest.RunBubble(t, refusal, func(t *testing.T, s *natstest.Server) {
