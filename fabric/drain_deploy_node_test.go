@@ -346,7 +346,7 @@ func unlessRefused(err error) error {
 func (n *deployNode) handle(ctx context.Context, m *fabric.Message) (_ []byte, err error) {
 	d := n.d
 	if d.endServeFirst {
-		ctx = context.WithoutCancel(ctx)
+		ctx = fabric.Held(ctx) // it needs longer than FinishTimeout
 	}
 	switch string(m.Data) {
 	case "work":

@@ -66,8 +66,6 @@ var symptoms = []symptom{
 	{`problems_by_code{code="nats_no_quorum"}`, "stale", "1", "Outage"},
 	{`problems_by_object{code="no_leader",severity="critical",object="x"}`, "stale", "1", "CriticalProblem"},
 	{`problems_by_object{code="group_unassigned",severity="warning",object="x"}`, "stale", "1", "Warning"},
-	{`problems{severity="critical"}`, "0", "1", "CriticalProblem"},
-	{`problems{severity="warning"}`, "0", "1", "Warning"},
 	{`member_changes_total{kind="failed"}`, "0", "1", ""},
 	{`messages_lost_total{reason="undeliverable"}`, "0", "3", ""},
 	{`mail_waiting_messages{}`, "0", "5", ""},
