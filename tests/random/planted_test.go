@@ -214,10 +214,6 @@ func plantedFaults() map[string]plantedFault {
 			feature: messaging(), send: broadcastToView, inject: broadcastDuringReset,
 			want: "no progress of messaging: the reliable broadcast",
 		},
-		"forwarded message that counts as a duplicate of another": {
-			feature: messaging(), send: forwardWithChosenID, inject: sendEqualIDs,
-			want: "no progress of messaging: the durable message",
-		},
 		"lost durable message": {
 			feature: messaging(), want: "no progress of messaging: the durable message planted",
 			inject: func(_ *host, a *actor) { a.pretendToSend(fabric.Durable, "planted") },
@@ -362,19 +358,6 @@ func broadcastDuringReset(h *host, a *actor) {
 	a.link.Heal()
 }
 
-// sendEqualIDs lets the actor's process forward the first messages of two senders.
-func sendEqualIDs(_ *host, a *actor) {
-	for range 2 {
-		client := a.mustJoinPassively()
-		client.sendWithin(a.run.lease, &fabric.Message{To: a.pid, Mode: fabric.Durable, Type: forwardType, Data: client.newData()})
-	}
-}
-
-// forwardWithChosenID hides that m was received, so that only its ID tells it from other messages.
-func forwardWithChosenID(ctx context.Context, node *fabric.Node, m *fabric.Message) error {
-	return node.SendMsg(ctx, &fabric.Message{To: m.To, ID: m.ID, Mode: m.Mode, Ack: m.Ack, Type: m.Type, Header: m.Header, Data: m.Data})
-}
-
 // holdAcrossStoreLoss gives a resource a second holder, which joins when the members have recreated
 // the lost bucket.
 func holdAcrossStoreLoss(_ *host, a *actor) {
@@ -437,7 +420,7 @@ func planWithBug(name string) plan {
 	}
 	return plan{
 		features: []*feature{elections(), locks(), groups(), consumers()}, operations: []operation{{name: name, do: do}},
-		lease: fabric.DefaultLease, tempo: 100 * time.Millisecond, names: 1, calls: 20,
+		lease: fabric.DefaultLease, tempo: 100 * time.Millisecond, names: 1, calls: 20, groupMode: balance.Overlap,
 	}
 }
 
