@@ -74,7 +74,7 @@ func (t *Task) checkLabel(key, label string) error {
 		return nil
 	}
 	return t.refuseKey(fmt.Sprintf("partition %s cannot use the key %s, because partition %s has stored it; "+
-		"put the partition into the key, or set SharedKeys if they share it on purpose",
+		"put the partition and any zone into the key, or set SharedKeys if they share it on purpose",
 		t.group.cfg.indexName(t.index), key, partition))
 }
 
