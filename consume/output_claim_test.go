@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -100,5 +101,125 @@ func TestCrashAfterReturnToAFormerOutput(t *testing.T) {
 		if got, want := d.stored("bills.of.*"), []string{"0", "2", "3"}; !slices.Equal(got, want) {
 			t.Errorf("the outputs are %q, want %q", got, want)
 		}
+	})
+}
+
+// crashAfterCommit runs a member with cfg until it has committed the outputs of all messages, and
+// cuts it off before it saves that progress in the bucket.
+func (d *deployment) crashAfterCommit(pid string, cfg Config) {
+	cfg.SaveEvery = time.Hour
+	p := d.start(pid, cfg, billData)
+	time.Sleep(3 * time.Second)
+	p.link.Cut()
+	p.stop()
+	time.Sleep(2 * deploymentLease)
+}
+
+// runBriefly runs a member until it has done what it can, and stops it.
+func (d *deployment) runBriefly(pid string, cfg Config, h Handler) {
+	p := d.start(pid, cfg, h)
+	time.Sleep(3 * time.Second)
+	p.stop()
+}
+
+// failFrom returns a handler that fails for the messages from a sequence on.
+func failFrom(seq uint64) Handler {
+	return func(_ context.Context, m *Message) error {
+		if m.Sequence >= seq {
+			return errors.New("this release is broken")
+		}
+		return nil
+	}
+}
+
+// The release with the other output is broken, so it does not get as far as the member that has
+// crashed before it. The key has more waiting messages than a cursor lists.
+func TestReturnToTheOutputOfACrashedMemberRepeatsNothing(t *testing.T) {
+	onOneAndThreeServers(t, func(t *testing.T, d *deployment) {
+		former := Config{Output: d.output()}
+		other := Config{Output: Output{Stream: "BILLS", Progress: "bills.other"}}
+		d.publish(2*minQueuedSeqs, 1)
+		d.crashAfterCommit("a", former)
+		d.send("bob", "0")
+		d.runBriefly("b", other, failFrom(3))
+
+		d.start("c", former, billData)
+		time.Sleep(10 * time.Second)
+
+		got := d.stored("bills.of.*")
+		for i := range d.sent {
+			if !slices.Contains(got, strconv.Itoa(i)) {
+				t.Errorf("the output %d is missing", i)
+			}
+		}
+		if len(got) != d.sent {
+			t.Errorf("the outputs are %q, want each of %d once", got, d.sent)
+		}
+	})
+}
+
+// The cursor that is left in the former output covers the messages, but a reset asks for them again.
+func TestResetUnderAnotherOutputOutlastsTheReturn(t *testing.T) {
+	natstest.Long(t)
+	onOneAndThreeServers(t, func(t *testing.T, d *deployment) {
+		former := Config{Output: d.output()}
+		other := Config{Output: Output{Stream: "BILLS", Progress: "bills.other"}}
+		d.send("ada", "ada")
+		d.runBriefly("a", former, billData)
+		d.runBriefly("b", other, ignoreMessage)
+		natstest.Must(ResetGroup(natstest.Within(t, time.Minute), d.process("operator").node, Config{Group: "g"}))(t)
+		d.runBriefly("c", other, failFrom(2))
+
+		d.start("d", former, billData)
+		time.Sleep(10 * time.Second)
+
+		if got, want := d.stored("bills.of.*"), []string{"0", "1", "1"}; !slices.Equal(got, want) {
+			t.Errorf("the outputs are %q, want %q", got, want)
+		}
+	})
+}
+
+// The cursor that is left in the former output covers sequences that belong to new messages now.
+func TestFormerOutputCoversNoMessageOfARecreatedStream(t *testing.T) {
+	natstest.Long(t)
+	onOneAndThreeServers(t, func(t *testing.T, d *deployment) {
+		former := Config{Output: d.output()}
+		d.send("ada", "ada")
+		d.runBriefly("a", former, billData)
+		settings := natstest.Stream(t, d.js, "ORDERS").CachedInfo().Config
+		natstest.Check(t, d.js.DeleteStream(t.Context(), "ORDERS"))
+		natstest.CreateStream(t, d.js, settings)
+		d.send("ada", "ada")
+		d.runBriefly("b", Config{}, failFrom(1))
+
+		d.start("c", former, billData)
+		time.Sleep(10 * time.Second)
+
+		if got, want := d.stored("bills.of.*"), []string{"0", "1", "2", "3"}; !slices.Equal(got, want) {
+			t.Errorf("the outputs are %q, want %q", got, want)
+		}
+	})
+}
+
+// The same holds after a power cut, in which the stream has lost its last two messages.
+func TestFormerOutputCoversNoMessageAfterATruncation(t *testing.T) {
+	withFixture(t, func(t *testing.T, b *fixture) {
+		former := Config{Output: b.bills(nil)}
+		run := func(pid string, cfg Config, h Handler) {
+			member := b.join(pid, cfg, h)
+			time.Sleep(5 * time.Second)
+			member.stop()
+		}
+		b.send("ada")
+		putBack := b.copyStream()
+		b.send("ada", "ada")
+		run("a", former, billData)
+		putBack()
+		b.send("ada", "ada")
+		run("b", Config{}, failFrom(2))
+
+		run("c", former, billData)
+
+		b.checkBills(b.sent)
 	})
 }
