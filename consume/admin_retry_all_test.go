@@ -60,13 +60,13 @@ func TestRetrySkippedTakesFewWrites(t *testing.T) {
 
 // Requests that stay for long must not keep RetrySkipped from adding its own.
 func TestRetrySkippedBesideOtherRequests(t *testing.T) {
-	withFixture(t, func(t *testing.T, b *fixture) {
+	onOneAndThreeServers(t, func(t *testing.T, d *deployment) {
 		var fixed atomic.Bool
-		a := b.join("a", Config{}, b.skipUntil(&fixed))
-		b.publish(3, 3)
+		a := d.start("a", Config{}, d.skipUntil(&fixed))
+		d.publish(3, 3)
 		time.Sleep(2 * time.Second)
 		fixed.Store(true)
-		natstest.Check(t, editRequests(t.Context(), a.bucket, "g", func([]consumerecord.Request) ([]consumerecord.Request, error) {
+		natstest.Check(t, editRequests(t.Context(), bucketOf(a.node), "g", func([]consumerecord.Request) ([]consumerecord.Request, error) {
 			return []consumerecord.Request{{ID: "future", Seq: 1000, Key: strings.Repeat("k", maxBulkBytes)}}, nil
 		}))
 
