@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/memcluster"
 )
 
 // stepsAtOnce runs n steps at the same time, and returns their errors.
@@ -32,7 +34,7 @@ func stepsAtOnce(ctx context.Context, term *election.Term, n int, f func(ctx con
 // and their second attempts all begin with reading the progress.
 func TestParallelStepsRepeatNothing(t *testing.T) {
 	natstest.Medium(t)
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+	check := func(t *testing.T, node *fabric.Node) {
 		const tables, rows = 8, 4
 		exported := make([][]int, tables)
 		job := func(failAt int) func(context.Context, *election.Term) error {
@@ -53,13 +55,18 @@ func TestParallelStepsRepeatNothing(t *testing.T) {
 			}
 		}
 
-		runTwice(t, s, job(rows/2), job(-1))
+		runTwice(t, node, job(rows/2), job(-1))
 
 		for table, got := range exported {
 			if want := []int{0, 1, 2, 3}; !slices.Equal(got, want) {
 				t.Errorf("table %d has exported the rows %v, want %v", table, got, want)
 			}
 		}
+	}
+
+	natstest.RunBubble(t, "one server", func(t *testing.T, s *natstest.Server) { check(t, join(t, s, "a")) })
+	t.Run("three servers", func(t *testing.T) {
+		memcluster.Bubble(t, func(t *testing.T, c *memcluster.Cluster) { check(t, joinCluster(t, c, "a", 0)) })
 	})
 }
 
@@ -147,7 +154,7 @@ func TestOneWriteTakesAllWaitingSteps(t *testing.T) {
 			return nil
 		}
 
-		runTwice(t, s, func(ctx context.Context, term *election.Term) error {
+		runTwice(t, join(t, s, "a"), func(ctx context.Context, term *election.Term) error {
 			before := disk.Stored()
 			natstest.Check(t, errors.Join(stepsAtOnce(ctx, term, steps, work)...))
 			if writes := disk.Stored() - before; writes > maxWrites {
@@ -197,7 +204,7 @@ func TestStepsBeyondTheLimitDoNotRun(t *testing.T) {
 				return nil
 			}
 
-			runTwice(t, s, func(ctx context.Context, term *election.Term) error {
+			runTwice(t, join(t, s, "a"), func(ctx context.Context, term *election.Term) error {
 				return errors.Join(job(ctx, term), errAttemptFailed)
 			}, job)
 

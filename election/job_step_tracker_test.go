@@ -10,15 +10,16 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
 var errAttemptFailed = errors.New("the attempt has failed")
 
 // runTwice runs a job whose first attempt must fail, and whose second one must succeed.
-func runTwice(t *testing.T, s *natstest.Server, first, second func(context.Context, *election.Term) error) {
+func runTwice(t *testing.T, node *fabric.Node, first, second func(context.Context, *election.Term) error) {
 	t.Helper()
-	e := electionWithGrace(t, join(t, s, "a"), 0)
+	e := electionWithGrace(t, node, 0)
 	if _, err := e.Once(t.Context(), time.Hour, first); !errors.Is(err, errAttemptFailed) {
 		t.Fatalf("the first attempt returned %v, want %v", err, errAttemptFailed)
 	}
@@ -276,7 +277,7 @@ func TestCheckpointFindsItsStep(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 				got := map[string]string{}
-				runTwice(t, s, func(ctx context.Context, term *election.Term) error {
+				runTwice(t, join(t, s, "a"), func(ctx context.Context, term *election.Term) error {
 					row.job(ctx, checkpointJob{t: t, term: term})
 					return errAttemptFailed
 				}, func(ctx context.Context, term *election.Term) error {
