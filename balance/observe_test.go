@@ -5,12 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats-server/v2/server"
+
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/memcluster"
 )
 
 // A passive node cannot join a group, but it can follow the group and send requests to the owners of keys.
@@ -102,38 +106,63 @@ func TestPassiveNodeWithAMembersPID(t *testing.T) {
 	})
 }
 
-// All members stop, and the server comes back with an old copy of its store. Only the observer has
-// seen the later views, so nobody raises the tokens of the next ones.
+// All members stop, and the servers come back with old copies of their stores. Only the observer
+// has seen the later views, so nobody raises the tokens of the next ones.
 func TestObserverFollowsARollback(t *testing.T) {
 	natstest.Medium(t)
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		leaveFabric(t, joinGroup(t, s, "first", Config{}).node)
-		old := t.TempDir()
-		s.Stop()
-		natstest.Check(t, os.CopyFS(old, os.DirFS(s.StoreDir())))
-		s.Start()
-
-		node := nodeOn(t, s.Link(), "observer", passive)
-		g := observeFrom(t, node, "g")
-		for i := range 5 {
-			leaveFabric(t, joinGroup(t, s, fmt.Sprint("lost-", i), Config{}).node)
-		}
-		last := joinGroup(t, s, "last", Config{})
-		time.Sleep(time.Second)
-		s.Stop()
-		last.link.Sever()
-		natstest.Check(t, os.RemoveAll(s.StoreDir()))
-		natstest.Check(t, os.CopyFS(s.StoreDir(), os.DirFS(old)))
-		s.Start()
-
-		joinGroup(t, s, "next", Config{})
-		time.Sleep(30 * time.Second)
-
-		if got := g.Members(); len(got) != 1 || got[0].PID != "next" {
-			t.Errorf("the observer sees the group's members %v, want next", got)
-		}
-		if got := node.View().Members; len(got) != 1 || got[0].PID != "next" {
-			t.Errorf("the observer sees the fabric's members %v, want next", got)
-		}
+	natstest.RunBubble(t, "one server", func(t *testing.T, s *natstest.Server) {
+		checkObserverFollowsARollback(t, joinOneServer(t, s), s.StoreDir(), func(whileDown func()) {
+			s.Stop()
+			whileDown()
+			s.Start()
+		})
 	})
+
+	t.Run("three servers", func(t *testing.T) {
+		natstest.FakeTime(t, func(t *testing.T) {
+			stores := t.TempDir()
+			c := memcluster.Start(t, func(o *server.Options) { o.StoreDir = filepath.Join(stores, o.ServerName) })
+			checkObserverFollowsARollback(t, joinThreeServers(t, c), stores, func(whileDown func()) {
+				for i := range memcluster.Size {
+					c.Stop(i)
+				}
+				whileDown()
+				for i := range memcluster.Size {
+					c.Start(i)
+				}
+				c.AwaitReady()
+			})
+		})
+	})
+}
+
+// checkObserverFollowsARollback needs the directory of all stores, and a restart of all servers.
+func checkObserverFollowsARollback(t *testing.T, join joinFunc, stores string, restart func(whileDown func())) {
+	leaveFabric(t, join.group(t, "first", Config{}).node)
+	old := t.TempDir()
+	restart(func() { natstest.Check(t, os.CopyFS(old, os.DirFS(stores))) })
+
+	node, _ := join("observer", passive)
+	g := observeFrom(t, node, "g")
+	for i := range 5 {
+		leaveFabric(t, join.group(t, fmt.Sprint("lost-", i), Config{}).node)
+	}
+	last := join.group(t, "last", Config{})
+	time.Sleep(time.Second)
+	restart(func() {
+		last.link.Sever()
+		natstest.Check(t, os.RemoveAll(stores))
+		natstest.Check(t, os.CopyFS(stores, os.DirFS(old)))
+	})
+
+	next := join.group(t, "next", Config{})
+	staleWindow := next.member.host.Session.Bucket().StaleWindow()
+	time.Sleep(staleWindow + 30*time.Second) // an older view is believed only after that window
+
+	if got := g.Members(); len(got) != 1 || got[0].PID != "next" {
+		t.Errorf("the observer sees the group's members %v, want next", got)
+	}
+	if got := node.View().Members; len(got) != 1 || got[0].PID != "next" {
+		t.Errorf("the observer sees the fabric's members %v, want next", got)
+	}
 }

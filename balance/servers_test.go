@@ -9,12 +9,26 @@ import (
 )
 
 // A joinFunc joins the fabric under pid. It also returns the node's link to the servers.
-type joinFunc func(pid string) (*fabric.Node, *natstest.Link)
+type joinFunc func(pid string, tune ...func(*fabric.Config)) (*fabric.Node, *natstest.Link)
 
 func joinOneServer(t *testing.T, s *natstest.Server) joinFunc {
-	return func(pid string) (*fabric.Node, *natstest.Link) {
+	return func(pid string, tune ...func(*fabric.Config)) (*fabric.Node, *natstest.Link) {
 		link := s.Link()
-		return nodeOn(t, link, pid), link
+		return nodeOn(t, link, pid, tune...), link
+	}
+}
+
+// joinThreeServers gives the nodes to the servers in turn.
+func joinThreeServers(t *testing.T, c *memcluster.Cluster) joinFunc {
+	joined := 0
+	return func(pid string, tune ...func(*fabric.Config)) (*fabric.Node, *natstest.Link) {
+		link := c.Link(joined % memcluster.Size)
+		joined++
+		return nodeOn(t, link, pid, append(tune, func(cfg *fabric.Config) {
+			cfg.URL = memcluster.URLs
+			cfg.NATS = link.Options()
+			cfg.Lease = ttl
+		})...), link.Link
 	}
 }
 
@@ -23,18 +37,7 @@ func onOneAndThreeServers(t *testing.T, f func(t *testing.T, join joinFunc)) {
 	natstest.RunBubble(t, "one server", func(t *testing.T, s *natstest.Server) { f(t, joinOneServer(t, s)) })
 	t.Run("three servers", func(t *testing.T) {
 		natstest.Medium(t)
-		memcluster.Bubble(t, func(t *testing.T, c *memcluster.Cluster) {
-			joined := 0
-			f(t, func(pid string) (*fabric.Node, *natstest.Link) {
-				link := c.Link(joined % memcluster.Size)
-				joined++
-				return nodeOn(t, link, pid, func(cfg *fabric.Config) {
-					cfg.URL = memcluster.URLs
-					cfg.NATS = link.Options()
-					cfg.Lease = ttl
-				}), link.Link
-			})
-		})
+		memcluster.Bubble(t, func(t *testing.T, c *memcluster.Cluster) { f(t, joinThreeServers(t, c)) })
 	})
 }
 

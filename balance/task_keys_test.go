@@ -126,8 +126,7 @@ func TestWhoMayShareAKey(t *testing.T) {
 
 // Both partitions have found no value before their first Put.
 func TestKeyThatTwoPartitionsHaveFoundEmpty(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		join := joinOneServer(t, s)
+	onOneAndThreeServers(t, func(t *testing.T, join joinFunc) {
 		a, b := join.run(t, "a", Config{Partitions: 2}), join.run(t, "b", Config{Partitions: 2})
 		first, second := a.task(t, 0), b.task(t, 1)
 		natstest.Must(first.Get(t.Context(), "cursor"))(t)
