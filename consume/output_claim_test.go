@@ -158,7 +158,7 @@ func TestReturnToTheOutputOfACrashedMemberRepeatsNothing(t *testing.T) {
 	})
 }
 
-// The cursor that is left in the former output covers the messages, but a reset asks for them again.
+// The cursor that is left in the former output covers the messages, but a reset must replay them.
 func TestResetUnderAnotherOutputOutlastsTheReturn(t *testing.T) {
 	natstest.Long(t)
 	onOneAndThreeServers(t, func(t *testing.T, d *deployment) {
