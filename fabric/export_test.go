@@ -41,3 +41,6 @@ func mustOpen(t testing.TB, ctx context.Context, n *Node, to PID, name string, s
 	t.Helper()
 	return natstest.Must(n.OpenStream(ctx, to, name, size))(t)
 }
+
+// ForgetAnnouncedSize makes Close declare a short stream complete.
+func ForgetAnnouncedSize(s *OutStream) { s.left = 0 }

@@ -216,10 +216,11 @@ func TestJetStreamSubjects(t *testing.T) {
 }
 
 func TestPlainClientGetsEachMessageOfATopic(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		a, nc := join(t, s, "a"), s.Connect()
+	forOneAndThreeServers(t, func(t *testing.T, newConfig func(fabric.PID) fabric.Config) {
+		a, plain := joinAt(t, newConfig("a")), newConfig("")
+		nc := natstest.Dial(t, plain.URL, plain.NATS...)
 		sub := natstest.Must(nc.SubscribeSync("fab.c.production.g.>"))(t)
-		natstest.Check(t, nc.Flush())
+		time.Sleep(time.Second) // until all servers know the subscription
 
 		burst := numbers(1000) // in fake time, these could share frames
 		for _, text := range burst {

@@ -31,13 +31,14 @@ func TestCleanLeaveLogsNoError(t *testing.T) {
 }
 
 func TestNodeWithoutLoggerLogsOnlyFaults(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+	forOneAndThreeServers(t, func(t *testing.T, newConfig func(fabric.PID) fabric.Config) {
 		var lines atomic.Int64
 		defer slog.SetDefault(slog.Default())
 		slog.SetDefault(logHook(func(string) { lines.Add(1) }).logger())
-		noLogger := func(c *fabric.Config) { c.Logger = nil }
 
-		a, b := join(t, s, "a", noLogger), join(t, s, "b", noLogger)
+		a := natstest.Must(fabric.Join(within(t, time.Minute), newConfig("a")))(t)
+		defer leave(t, a)
+		b := natstest.Must(fabric.Join(within(t, time.Minute), newConfig("b")))(t)
 		await(t, a, "a", "b")
 		leave(t, b)
 		if got := lines.Load(); got != 0 {

@@ -11,21 +11,34 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest/memcluster"
 )
 
-// onOneAndThreeServers runs test twice. Its argument joins a node, at another server each time.
-func onOneAndThreeServers(t *testing.T, test func(*testing.T, func(fabric.Config) *fabric.Node)) {
+// forOneAndThreeServers runs test twice. Its argument returns the settings of a node, which lead to
+// another server each time.
+func forOneAndThreeServers(t *testing.T, test func(*testing.T, func(fabric.PID) fabric.Config)) {
 	natstest.RunBubble(t, "one server", func(t *testing.T, s *natstest.Server) {
-		test(t, func(cfg fabric.Config) *fabric.Node {
-			return join(t, s, string(cfg.PID), func(c *fabric.Config) { c.Mailbox = cfg.Mailbox })
+		test(t, func(pid fabric.PID) fabric.Config {
+			return fabric.Config{Cluster: "c", PID: pid, NATS: s.Link().Options()}
 		})
 	})
 	t.Run("three servers", func(t *testing.T) {
 		natstest.Medium(t)
 		memcluster.Bubble(t, func(t *testing.T, c *memcluster.Cluster) {
-			joined := 0
-			test(t, func(cfg fabric.Config) *fabric.Node {
-				joined++
-				return joinOverLink(t, c.Link(joined%3), cfg)
+			links := 0
+			test(t, func(pid fabric.PID) fabric.Config {
+				links++
+				return fabric.Config{Cluster: "c", PID: pid, URL: memcluster.URLs, NATS: c.Link(links % 3).Options()}
 			})
+		})
+	})
+}
+
+// onOneAndThreeServers runs test twice. Its argument joins a node with a PID and a Mailbox, at
+// another server each time.
+func onOneAndThreeServers(t *testing.T, test func(*testing.T, func(fabric.Config) *fabric.Node)) {
+	forOneAndThreeServers(t, func(t *testing.T, newConfig func(fabric.PID) fabric.Config) {
+		test(t, func(wanted fabric.Config) *fabric.Node {
+			cfg := newConfig(wanted.PID)
+			cfg.Mailbox = wanted.Mailbox
+			return joinAt(t, cfg)
 		})
 	})
 }

@@ -289,3 +289,32 @@ func TestStreamEndsWithItsContext(t *testing.T) {
 		natstest.Check(t, errors.Join(a.Drain(within(t, time.Minute)), b.Drain(within(t, time.Minute))))
 	})
 }
+
+func TestShortStreamFailsAtBothEnds(t *testing.T) {
+	onOneAndThreeServers(t, func(t *testing.T, join func(fabric.Config) *fabric.Node) {
+		a, b := join(fabric.Config{PID: "a"}), join(fabric.Config{PID: "b"})
+		await(t, a, "a", "b")
+
+		for name, writerChecks := range map[string]bool{"the writer notices": true, "only the reader notices": false} {
+			out := mustOpen(t, t.Context(), a, "b", "x", 10)
+			natstest.Must(out.Write([]byte("four")))(t)
+			in := natstest.Must(b.AcceptStream(within(t, time.Minute)))(t)
+			if !writerChecks {
+				fabric.ForgetAnnouncedSize(out)
+			}
+			closed := natstest.Go(out.Close)
+
+			got, err := io.ReadAll(in)
+			if string(got) != "four" || !errors.Is(err, fabric.ErrStreamAborted) {
+				t.Errorf("%s: read %q, %v, want what was written and ErrStreamAborted", name, got, err)
+			}
+			if !writerChecks { // otherwise Close must not depend on the reader
+				in.Close()
+			}
+			if err := natstest.AwaitWithin(t, 10*time.Second, "Close", closed); !errors.Is(err, fabric.ErrStreamAborted) {
+				t.Errorf("%s: Close = %v, want ErrStreamAborted", name, err)
+			}
+			in.Close()
+		}
+	})
+}

@@ -307,32 +307,3 @@ func TestStreamWriterProbesAWaitingReader(t *testing.T) {
 		natstest.Check(t, <-closed)
 	})
 }
-
-func TestShortStreamFailsAtBothEnds(t *testing.T) {
-	a, b := pair(t, startServer(t))
-	for name, writerChecks := range map[string]bool{"the writer notices": true, "only the reader notices": false} {
-		out, in := openAndWrite(t, a, b, 10, "four")
-		if !writerChecks {
-			out.left = 0
-		}
-		closed := make(chan error, 1)
-		go func() { closed <- out.Close() }()
-
-		got, err := io.ReadAll(in)
-		if string(got) != "four" || !errors.Is(err, ErrStreamAborted) {
-			t.Errorf("%s: read %q, %v, want what was written and ErrStreamAborted", name, got, err)
-		}
-		if !writerChecks { // otherwise Close must not depend on the reader
-			in.Close()
-		}
-		select {
-		case err := <-closed:
-			if !errors.Is(err, ErrStreamAborted) {
-				t.Errorf("%s: Close = %v, want ErrStreamAborted", name, err)
-			}
-		case <-deadline(t).Done():
-			t.Errorf("%s: Close has not returned", name)
-		}
-		in.Close()
-	}
-}
