@@ -80,6 +80,70 @@ func TestLeaveReportsWhatIsLeftAtBothEnds(t *testing.T) {
 	}
 }
 
+func TestLeaveReportsWhatReceiveHasLeft(t *testing.T) {
+	const count = 3
+	onOneAndThreeServers(t, func(t *testing.T, join func(fabric.Config) *fabric.Node) {
+		a := join(fabric.Config{PID: "a"})
+		for _, row := range []struct {
+			name          string
+			timeout       time.Duration // of the context, unless it is 0
+			waitsInVain   bool          // the context ends during the last call
+			canceledLater bool
+			wantReported  bool // otherwise Receive must return the messages after Leave
+		}{
+			{name: "the call is canceled", waitsInVain: true, wantReported: true},
+			{name: "the call times out", timeout: time.Millisecond, waitsInVain: true, wantReported: true},
+			{name: "the context is canceled between two calls", canceledLater: true, wantReported: true},
+			{name: "the context is live"},
+			{name: "each call has a timeout", timeout: time.Minute, canceledLater: true},
+		} {
+			b := join(fabric.Config{PID: "b"})
+			await(t, a, "a", "b")
+			parent := t.Context()
+			if row.timeout > 0 {
+				parent = within(t, row.timeout)
+			}
+			ctx, cancel := context.WithCancel(parent)
+			defer cancel()
+			if row.waitsInVain {
+				time.AfterFunc(time.Second, cancel)
+			} else {
+				sendNumbered(t, a, fabric.Acked, 1)
+			}
+			b.Receive(ctx)
+			sendNumbered(t, a, fabric.Acked, count)
+			if row.canceledLater {
+				cancel()
+			}
+
+			before := a.Stats().Undeliverable
+			lost := unfinishedAtLeave(t.Context(), t, b)
+			await(t, a, "a")
+			time.Sleep(time.Second)
+
+			wantLost, left := 0, 0
+			if row.wantReported {
+				wantLost = count
+			}
+			for _, err := range b.Messages(t.Context()) {
+				if err == nil {
+					left++
+				}
+			}
+			if lost.Unhandled != wantLost {
+				t.Errorf("%s: Leave counts %d unhandled messages, want %d", row.name, lost.Unhandled, wantLost)
+			}
+			if got := int(a.Stats().Undeliverable - before); got != wantLost {
+				t.Errorf("%s: the sender has learned of %d messages, want %d", row.name, got, wantLost)
+			}
+			if left != count-wantLost {
+				t.Errorf("%s: %d messages are left in the inbox, want %d", row.name, left, count-wantLost)
+			}
+			a.Flush(t.Context()) // takes the reports, which would fail its own Leave
+		}
+	})
+}
+
 func TestSenderLearnsOfAnInterruptedHandler(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, b := joinTwo(t, s)

@@ -160,12 +160,13 @@ func (e attemptEntry) attemptsOf(i int) (n int, done bool) {
 }
 
 // entry returns what the next process must know about b. A held message's current delivery counts
-// as an attempt, unless givenBack is set or the message is postponed. The caller holds r.mu.
+// as an attempt, unless the message is postponed, or givenBack is set and it is not charged. The
+// caller holds r.mu.
 func (b *inBatch) entry(givenBack bool) attemptEntry {
 	attemptsOf := func(i int) (n int, done bool) {
 		m := &b.messages[i]
 		n = m.countedAttempts()
-		if m.state == unread || m.state == held && (givenBack || m.postponed) {
+		if m.state == unread || m.state == held && m.postponed || givenBack && m.isRefunded() {
 			n--
 		}
 		return n, m.state == finished
@@ -247,7 +248,7 @@ func (r *Receiver) storeUnsettled() {
 			continue
 		}
 		attempts := rec.single.countedAttempts()
-		if state := rec.single.state; state == held || state == unread {
+		if rec.single.state == unread || rec.single.isRefunded() {
 			attempts-- // the current delivery does not count
 		}
 		now[seq] = singleEntry(rec.delivered, attempts, rec.stored)

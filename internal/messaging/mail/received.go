@@ -36,6 +36,7 @@ type Received struct {
 	uncounted int // how many of those deliveries do not count as attempts
 	state     messageState
 	postponed bool        // it is held, but its attempt has not begun; see Postpone
+	charged   bool        // it is held, and its attempt counts even if it is returned; see Charge
 	due       time.Time   // when it is retried, if it has failed
 	dead      *deadLetter // set for the last attempt
 }
@@ -126,12 +127,28 @@ func (m *Received) GiveBack() {
 	}
 }
 
+// Charge makes the current attempt of m count, even if the node closes before Done. It is for a
+// message on which the program has panicked. isDone must report whether Done has been called for
+// that attempt, after which m may be another message. It runs with the receiver's lock held.
+func (r *Receiver) Charge(m *Received, isDone func() bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !isDone() {
+		m.charged = true
+	}
+}
+
+// isRefunded reports whether a closing node takes back the current attempt of m. The caller holds
+// r.mu.
+func (m *Received) isRefunded() bool { return m.state == held && !m.charged }
+
 // scheduleRetry has m redelivered after pause: by the server, or by retryLoop if m is in a batch. The
 // caller holds r.mu.
 func (m *Received) scheduleRetry(pause time.Duration) {
 	r := m.r
 	m.setState(failed)
 	m.postponed = false
+	m.charged = false
 	m.due = time.Now().Add(pause)
 	if m.rec.batch == nil {
 		r.ack(m.rec.ackSubject, nakAfter(pause))
