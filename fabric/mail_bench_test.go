@@ -44,7 +44,7 @@ func newMailBench(b *testing.B, window int) *mailBench {
 			c.mailbox = Mailbox{On: box, InFlight: window}
 			c.lease = DefaultLease
 			c.peers = l
-			c.mail = newMailStore(Config{Cluster: "c1", Env: "test", Mailbox: Mailbox{Quota: 1e6}, Logger: slog.New(slog.DiscardHandler)}, conn.New(nc, c.subjects), c.subjects)
+			c.mail = newMailStore(Config{Cluster: "c1", Env: "test", Mailbox: Mailbox{Quota: 1e6}, Logger: slog.New(slog.DiscardHandler)}, conn.New(nc, c.subjects), c.subjects, nil)
 		})
 	}
 	l.a, l.b = start(tx, "a", false), start(rx, "b", true)

@@ -1,8 +1,10 @@
 package kv
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -17,6 +19,31 @@ var errLearnedAddress = errors.New("the server at an advertised address lacks th
 func (b *Bucket) isAnotherBucket(info *jetstream.StreamInfo) bool {
 	known := b.infoAtOpen.Load()
 	return known != nil && !known.Created.Equal(info.Created)
+}
+
+// CheckOwn returns nil if the server has the bucket that this process has opened or probed, or is a
+// listed one. Otherwise it moves the connection on, if it can.
+func (b *Bucket) CheckOwn(ctx context.Context) error {
+	connects := b.reconnects()
+	found, err := b.Identity(ctx)
+	if err != nil {
+		return err
+	}
+	if found.Exists() && found.Created.Equal(b.knownCreation()) {
+		return nil
+	}
+	return b.requireListedServer(connects)
+}
+
+// knownCreation returns when the bucket that this process has opened or probed was created. It
+// returns the zero time if the process has found none.
+func (b *Bucket) knownCreation() time.Time {
+	if known := b.infoAtOpen.Load(); known != nil {
+		return known.Created
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.createdAtProbe
 }
 
 // requireListedServer returns an error unless a server's word that the bucket is absent or replaced

@@ -432,6 +432,143 @@ func TestLearnedAddressGetsNoDurableMessage(t *testing.T) {
 	}
 }
 
+const mailStream, mailSubjects = "fab_t_production_mail", "fab.t.production.d.>"
+
+// startNamesake starts an unrelated server with a fabric of the same name, in which one message
+// waits in the mailbox of a.
+func startNamesake(t *testing.T) *natstest.Server {
+	s := natstest.Start(t, func(o *server.Options) { o.DontListen = true })
+	cfg := fabric.Config{Cluster: "t", PID: "other", Conn: s.Connect(), Mode: fabric.Durable}
+	sender := join(t, cfg)
+	natstest.Check(t, fabric.CreateMailboxes(t.Context(), cfg, "a"))
+	natstest.Check(t, sender.Send(t.Context(), "a", []byte("unrelated")))
+	natstest.Check(t, sender.Leave(t.Context()))
+	time.Sleep(time.Second) // the fabrics differ in their time of creation
+	return s
+}
+
+func TestNamesakeAtALearnedAddressHandlesNoMail(t *testing.T) {
+	natstest.Medium(t)
+	run := func(t *testing.T, seed, peer nats.InProcessConnProvider) {
+		unrelated := startNamesake(t)
+		var network memoryNetwork
+		network.up(seedAddr, seed, advertisesOther)
+		network.up(otherAddr, unrelated.Provider(), nil)
+		joinAs := func(pid fabric.PID, tune func(*fabric.Config)) *fabric.Node {
+			cfg := network.config(seedAddr)
+			cfg.PID, cfg.Mode, cfg.Logger = pid, fabric.Durable, natstest.Logger(t, string(pid))
+			tune(&cfg)
+			return join(t, cfg)
+		}
+		a := joinAs("a", func(c *fabric.Config) { // it cannot move on, and has a reconnect buffer
+			c.URL, c.NATS = "", nil
+			c.Conn = natstest.Must(network.connect(t, seedAddr, nats.MaxReconnects(-1)))(t)
+			c.Mailbox.On = true
+		})
+		senders := []*fabric.Node{
+			a,
+			joinAs("member", func(*fabric.Config) {}),
+			joinAs("passive", func(c *fabric.Config) { c.Passive = true }),
+		}
+
+		network.down(seedAddr)
+		for _, n := range senders {
+			for range 5 {
+				time.Sleep(time.Second)
+				if err := n.Send(natstest.Within(t, time.Second), "a", []byte("lost")); err == nil {
+					t.Errorf("Send of %s = nil at the unrelated server, want an error", n.PID())
+				}
+			}
+		}
+		stream := natstest.Stream(t, natstest.JetStream(t, unrelated.Connect()), mailStream)
+		if got := stream.CachedInfo().State.Msgs; got != 1 {
+			t.Errorf("the unrelated server has %d messages, want only its own", got)
+		}
+		if got := natstest.Must(stream.Consumer(t.Context(), "mb-a"))(t).CachedInfo().Delivered.Consumer; got != 0 {
+			t.Errorf("the unrelated server has delivered %d messages, want none", got)
+		}
+
+		// The same address now leads to the node's own fabric.
+		network.down(otherAddr)
+		network.up(otherAddr, peer, nil)
+		time.Sleep(time.Minute)
+		for _, n := range senders {
+			natstest.Check(t, n.Send(t.Context(), "a", []byte("order")))
+			m := natstest.Must(a.Receive(natstest.Within(t, time.Second)))(t)
+			if string(m.Data) != "order" {
+				t.Errorf("a has received %q, want the order of %s", m.Data, n.PID())
+			}
+			natstest.Check(t, m.Done(t.Context(), nil))
+		}
+	}
+
+	natstest.RunBubble(t, "one server", func(t *testing.T, s *natstest.Server) { run(t, s.Provider(), s.Provider()) })
+	t.Run("three servers", func(t *testing.T) {
+		memcluster.Bubble(t, func(t *testing.T, c *memcluster.Cluster) { run(t, c.Link(0), c.Link(1)) })
+	})
+}
+
+// If a connection breaks during a publish, nats.go can send that to the next server. The test does
+// so itself. The node's own stream never replies.
+func TestNamesakeCannotConfirmAnEarlierWrite(t *testing.T) {
+	natstest.Medium(t)
+	for name, delay := range map[string]time.Duration{"during the attempt": 0, "after the attempt": 5 * time.Second} {
+		natstest.RunBubble(t, name, func(t *testing.T, own *natstest.Server) {
+			unrelated := startNamesake(t)
+			var network memoryNetwork
+			network.up(seedAddr, own.Provider(), advertisesOther)
+			network.up(otherAddr, unrelated.Provider(), nil)
+			nc := natstest.Must(network.connect(t, seedAddr, nats.MaxReconnects(-1)))(t)
+			node := join(t, fabric.Config{Cluster: "t", PID: "b", Conn: nc, Mode: fabric.Durable, Logger: natstest.Logger(t, "b")})
+			natstest.Check(t, node.Send(t.Context(), "a", []byte("creates the streams")))
+
+			admin := own.Connect()
+			js := natstest.JetStream(t, admin)
+			muted := natstest.Stream(t, js, mailStream).CachedInfo().Config
+			muted.NoAck = true
+			natstest.UpdateStream(t, js, muted)
+			writes := natstest.Must(admin.SubscribeSync(mailSubjects))(t)
+			natstest.Check(t, admin.Flush())
+
+			sent := natstest.Go(func() error { return node.Send(natstest.Within(t, 30*time.Second), "a", []byte("order")) })
+			write := natstest.Must(writes.NextMsg(time.Second))(t)
+			network.down(seedAddr)
+			natstest.Eventually(t, "the unrelated server", func() bool { return conn.IsAtLearnedAddress(nc) })
+			time.Sleep(delay)
+			natstest.Check(t, unrelated.Connect().PublishMsg(write))
+			time.Sleep(time.Second)
+			network.up(seedAddr, own.Provider(), advertisesOther)
+			network.down(otherAddr)
+
+			if err := <-sent; !errors.Is(err, fabric.ErrUnknownOutcome) {
+				t.Errorf("Send = %v, want ErrUnknownOutcome", err)
+			}
+		})
+	}
+}
+
+// A passive node never learns of a new bucket.
+func TestPassiveNodeKnowsItsMailAtALearnedAddress(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		var network memoryNetwork
+		network.up(seedAddr, s.Provider(), advertisesOther)
+		network.up(otherAddr, s.Provider(), nil)
+		direct := fabric.Config{Cluster: "t", Conn: s.Connect()}
+		natstest.Check(t, nodetest.TryJoin(t.Context(), direct))
+		natstest.Check(t, fabric.CreateMailboxes(t.Context(), direct, "a"))
+		cfg := network.config(seedAddr)
+		cfg.Passive, cfg.Mode = true, fabric.Durable
+		node := join(t, cfg)
+		natstest.Check(t, node.Send(t.Context(), "a", []byte("before")))
+
+		natstest.DeleteStream(t, natstest.JetStream(t, direct.Conn), nodetest.Bucket)
+		network.down(seedAddr)
+		time.Sleep(5 * time.Second)
+
+		natstest.Check(t, node.Send(t.Context(), "a", []byte("after")))
+	})
+}
+
 func TestLostBucketIsReplacedFromALearnedAddress(t *testing.T) {
 	natstest.Medium(t)
 	run := func(t *testing.T, seed, peer nats.InProcessConnProvider, admin *nats.Conn) {

@@ -18,7 +18,9 @@ func TestGoldenStreamSettings(t *testing.T) {
 	o := &Store{cfg: Config{
 		Name: "fab_c1_test", Mail: "fab.c1.test.d.*.*", Dead: "fab.c1.test.dead.*.*", Quota: 1000, Bytes: 1 << 30, Age: 24 * time.Hour,
 	}}
-	for name, now := range map[string]jetstream.StreamConfig{"mail": o.mailConfig(), "dead-letters": o.deadConfig()} {
+	dead := o.deadConfig()
+	dead.MaxAge = 30 * 24 * time.Hour // as in the sample; no release checks an age limit
+	for name, now := range map[string]jetstream.StreamConfig{"mail": o.mailConfig(), "dead-letters": dead} {
 		now.FirstSeq = 1
 		settings := natstest.Must(json.Marshal(now))(t)
 		var old jetstream.StreamConfig

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"github.com/natsfabric/natsfabric/internal/base/pause"
 )
 
 // fetchBytes limits the bytes of one pull request, and those that wait for delivery.
@@ -82,7 +84,7 @@ func (p *puller) close() {
 	for draining := p.sub.Drain() == nil; draining || len(p.msgs) > 0; {
 		select {
 		case m := <-p.msgs:
-			if !isStatus(m) {
+			if !isStatus(m) && p.r.Store.server.hasPassed() {
 				p.r.receiveRecord(m)
 			}
 		case <-closed:
@@ -118,7 +120,9 @@ func (p *puller) request(n int, wait time.Duration) {
 
 	body := fmt.Appendf(nil, `{"batch":%d,"max_bytes":%d,"expires":%d,"idle_heartbeat":%d}`, n, p.bytes, wait, heartbeat)
 	subject := p.r.Store.apiPrefix + "CONSUMER.MSG.NEXT." + p.r.Store.mailName() + "." + p.r.Box.Name()
-	_ = nc.PublishRequest(subject, reply, body) // next detects a lost request
+	if p.r.Store.server.maySend() { // otherwise next sees the reconnect
+		_ = nc.PublishRequest(subject, reply, body) // next detects a lost request
+	}
 }
 
 // adaptBytes sets p.bytes to what the connection carries in Env.MaxQueueDelay, judging by the time
@@ -139,7 +143,9 @@ func (p *puller) next(ctx context.Context) (*nats.Msg, error) {
 			return nil, p.handleStatus(m)
 		}
 		p.outstanding = max(p.outstanding-1, 0)
-		return m, nil
+		if p.r.Store.server.hasPassed() || p.awaitOwnServer(ctx) {
+			return m, nil
+		}
 	case <-p.idleTimer.C:
 		if time.Since(p.lastReceived) >= p.idleTimeout && p.confirmIdle(ctx) {
 			p.outstanding = 0
@@ -149,10 +155,29 @@ func (p *puller) next(ctx context.Context) (*nats.Msg, error) {
 		if now == nats.CLOSED {
 			return nil, nats.ErrConnectionClosed
 		}
+		p.awaitOwnServer(ctx)
 		p.outstanding, p.bytes = 0, 0
 	case <-ctx.Done():
 	}
 	return nil, context.Cause(ctx)
+}
+
+// awaitOwnServer waits until the server has passed the serverCheck, ctx ends, or the connection
+// closes. It reports whether the server has passed at once. Otherwise it discards what has arrived,
+// which may be from an unrelated server. The node's own would redeliver it.
+func (p *puller) awaitOwnServer(ctx context.Context) (atOnce bool) {
+	for attempt := 0; ; attempt++ {
+		if p.r.Store.server.verify(ctx) == nil {
+			return attempt == 0
+		}
+		if p.r.sender.nc.IsClosed() || pause.Backoff(ctx, attempt) != nil {
+			return false
+		}
+		for len(p.msgs) > 0 {
+			<-p.msgs
+		}
+		p.outstanding = 0
+	}
 }
 
 // confirmIdle reports whether the server is reachable and has sent nothing. Its reply to a ping arrives
