@@ -10,12 +10,16 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/memcluster"
+	"github.com/natsfabric/natsfabric/values"
 )
 
 // A jobCaller has what the calls of a job need.
 type jobCaller struct {
+	node   *fabric.Node
+	js     jetstream.JetStream
 	term   *election.Term
 	fenced *election.StreamPublisher
 }
@@ -24,6 +28,7 @@ type jobCaller struct {
 // none of its connections breaks, and its call gets no reply until there are new leaders.
 func TestJobIsResumedAfterItsCallTimesOut(t *testing.T) {
 	natstest.Medium(t)
+	durable := &fabric.Message{To: "b", Mode: fabric.Durable}
 	for name, call := range map[string]func(context.Context, jobCaller) error{
 		"Put": func(ctx context.Context, j jobCaller) error { return j.term.Put(ctx, "cursor", nil) },
 		"Get": func(ctx context.Context, j jobCaller) error {
@@ -34,6 +39,18 @@ func TestJobIsResumedAfterItsCallTimesOut(t *testing.T) {
 			_, err := j.fenced.Publish(ctx, "invoices.new", nil)
 			return err
 		},
+		"a plain Publish": func(_ context.Context, j jobCaller) error {
+			_, err := j.js.Publish(context.Background(), "invoices.new", nil) // with the default timeout
+			return err
+		},
+		"a durable message": func(ctx context.Context, j jobCaller) error { return j.node.SendMsg(ctx, durable) },
+		"a shared value": func(ctx context.Context, j jobCaller) error {
+			set, err := values.New(j.node, values.Config{Name: "flags"})
+			if err == nil {
+				_, err = set.Put(ctx, "cursor", nil)
+			}
+			return err
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			memcluster.Bubble(t, func(t *testing.T, c *memcluster.Cluster) {
@@ -41,6 +58,7 @@ func TestJobIsResumedAfterItsCallTimesOut(t *testing.T) {
 				js := natstest.Must(node.JetStream(t.Context()))(t)
 				t.Cleanup(js.Conn().Close)
 				natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "INVOICES", Subjects: []string{"invoices.*"}, Replicas: 3})
+				natstest.Check(t, node.SendMsg(t.Context(), durable)) // this creates the mail stream
 				c.MoveLeaders(0)
 
 				run, err := electionWithGrace(t, node, 0).Once(t.Context(), time.Hour, func(ctx context.Context, term *election.Term) error {
@@ -54,7 +72,7 @@ func TestJobIsResumedAfterItsCallTimesOut(t *testing.T) {
 						c.PowerOff(0)
 						timeout = 2 * time.Second // less than an election takes
 					}
-					return call(within(t, timeout), jobCaller{term: term, fenced: fenced})
+					return call(within(t, timeout), jobCaller{node: node, js: js, term: term, fenced: fenced})
 				})
 
 				if err != nil || run.Attempt != 2 {
