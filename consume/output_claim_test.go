@@ -223,3 +223,45 @@ func TestFormerOutputCoversNoMessageAfterATruncation(t *testing.T) {
 		b.checkBills(b.sent)
 	})
 }
+
+// The cursor that is left in the former output belongs to the deleted group. The new one has not
+// handled the second message when it gets that output.
+func TestFormerOutputCoversNoMessageOfARecreatedGroup(t *testing.T) {
+	natstest.Long(t)
+	onOneAndThreeServers(t, func(t *testing.T, d *deployment) {
+		former := Config{Output: d.output()}
+		other := Config{Output: Output{Stream: "BILLS", Progress: "bills.other"}}
+		d.send("ada", "ada")
+		d.runBriefly("a", former, billData)
+		d.runBriefly("b", other, ignoreMessage)
+		natstest.Check(t, DeleteGroup(natstest.Within(t, time.Minute), d.process("operator").node, Config{Group: "g"}))
+		d.runBriefly("c", other, failFrom(2))
+
+		d.start("d", former, billData)
+		time.Sleep(10 * time.Second)
+
+		if got, want := d.stored("bills.of.*"), []string{"0", "1", "1"}; !slices.Equal(got, want) {
+			t.Errorf("the outputs are %q, want %q", got, want)
+		}
+	})
+}
+
+// The member with the other output has recorded it, and crashes before it saves a cursor. So the
+// reset moves the cursors in that output, while those in the bucket still name the former one.
+func TestResetAfterACrashUnderAnotherOutputOutlastsTheReturn(t *testing.T) {
+	natstest.Long(t)
+	onOneAndThreeServers(t, func(t *testing.T, d *deployment) {
+		former := Config{Output: d.output()}
+		d.send("ada", "ada")
+		d.runBriefly("a", former, billData)
+		d.crashAfterCommit("b", Config{Output: Output{Stream: "BILLS", Progress: "bills.other"}})
+		natstest.Must(ResetGroup(natstest.Within(t, time.Minute), d.process("operator").node, Config{Group: "g"}))(t)
+
+		d.start("c", former, billData)
+		time.Sleep(10 * time.Second)
+
+		if got, want := d.stored("bills.of.*"), []string{"0", "1", "0", "1"}; !slices.Equal(got, want) {
+			t.Errorf("the outputs are %q, want %q", got, want)
+		}
+	})
+}
