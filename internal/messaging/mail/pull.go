@@ -163,21 +163,29 @@ func (p *puller) next(ctx context.Context) (*nats.Msg, error) {
 }
 
 // awaitOwnServer waits until the server has passed the serverCheck, ctx ends, or the connection
-// closes. It reports whether the server has passed at once. Otherwise it discards what has arrived,
-// which may be from an unrelated server. The node's own would redeliver it.
-func (p *puller) awaitOwnServer(ctx context.Context) (atOnce bool) {
-	for attempt := 0; ; attempt++ {
-		if p.r.Store.server.verify(ctx) == nil {
-			return attempt == 0
-		}
-		if p.r.sender.nc.IsClosed() || pause.Backoff(ctx, attempt) != nil {
-			return false
-		}
-		for len(p.msgs) > 0 {
-			<-p.msgs
-		}
-		p.outstanding = 0
+// closes. It reports whether the connection on which it began has passed. If only a later one has,
+// it discards what has arrived, which may be from an unrelated server. It must not do so otherwise,
+// because a redelivery comes late, out of order, and costs an attempt.
+func (p *puller) awaitOwnServer(ctx context.Context) (isSame bool) {
+	server, nc := p.r.Store.server, p.r.sender.nc
+	if server.maySend() {
+		return true
 	}
+
+	first := nc.Stats().Reconnects
+	isOpen := func(error) bool { return !nc.IsClosed() }
+	if pause.Retry(ctx, isOpen, func() error { return server.verify(ctx) }) != nil {
+		return false
+	}
+	if server.lastPassed() == first {
+		return true
+	}
+
+	for len(p.msgs) > 0 {
+		<-p.msgs
+	}
+	p.outstanding = 0
+	return false
 }
 
 // confirmIdle reports whether the server is reachable and has sent nothing. Its reply to a ping arrives

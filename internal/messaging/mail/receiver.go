@@ -262,6 +262,7 @@ func (r *Receiver) pull(ctx context.Context, t *takeover) (served bool, err erro
 		return false, err
 	}
 	defer p.close()
+	p.awaitOwnServer(ctx) // p sees only the reconnects that come from now on
 	if !t.done {
 		if err := t.run(ctx, p); err != nil {
 			return false, err
