@@ -144,6 +144,26 @@ func TestLeaveReportsWhatReceiveHasLeft(t *testing.T) {
 	})
 }
 
+// A pooledContext is that of a web framework, which reuses it when its handler has returned.
+type pooledContext struct{ context.Context }
+
+func TestLeaveUsesNoContextOfAnEarlierReceive(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, _, b := joinTwo(t, s)
+		sendNumbered(t, a, fabric.Acked, 2)
+		request := &pooledContext{t.Context()}
+		natstest.Must(b.Receive(request))(t)
+
+		reused, cancel := context.WithCancel(t.Context())
+		cancel()
+		request.Context = reused
+
+		if lost := unfinishedAtLeave(t.Context(), t, b); lost.Unhandled != 0 {
+			t.Errorf("Leave has removed %d messages from the inbox, want none", lost.Unhandled)
+		}
+	})
+}
+
 func TestSenderLearnsOfAnInterruptedHandler(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, _, b := joinTwo(t, s)
