@@ -267,7 +267,7 @@ var mutants = []natstest.Mutant{
 	mutant("request: a partition moves while its handler runs", "balance/request_gate.go",
 		"if !kept(key, n) {", "if !kept(key, n) && false {", suite("balance", "RequestsHold")),
 	mutant("request: a handler outlives the lease", "balance/request.go",
-		"ctx, cancel = s.whileHeld(ctx)", "ctx, cancel = context.WithCancel(ctx)", suite("balance", "RequestEnds")),
+		"ctx, cancel = s.whileHeld(", "ctx, cancel = context.WithCancel(", suite("balance", "RequestEnds")),
 	mutant("a field of a record has another name", "internal/coordination/lease/record.go",
 		`json:"lease_ms"`, `json:"lease"`, suite("internal/coordination/lease", "TestGolden")),
 }
