@@ -15,6 +15,7 @@ import (
 // A recordWriter stores a member's record by compare-and-set on the record's own revision. Once a
 // write has succeeded, the server therefore refuses all earlier ones that are still in flight. Such
 // a late write could otherwise bring back a member that has left, whose share nobody would work on.
+// A coordinator could ignore such a record, but its successor would read it again.
 //
 // It is not safe for concurrent use.
 type recordWriter struct {

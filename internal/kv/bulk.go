@@ -17,6 +17,9 @@ import (
 // A BulkReader fetches thousands of records with a few requests, through a temporary consumer. It
 // is only for observers: any replica may serve it, and no role's permissions include it. So no
 // decision about a lease may depend on it, and each use falls back to reading key by key.
+//
+// The markers of deleted names stay, and a request for each would make monitoring time out. A
+// batched direct get would need allow_direct, which lets any replica serve all reads.
 type BulkReader struct {
 	b       *Bucket
 	retryAt atomic.Pointer[time.Time] // no bulk read is tried before then; nil if none has failed

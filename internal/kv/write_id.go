@@ -22,6 +22,9 @@ const headerMsgID = "Nats-Msg-Id"
 //   - Any reply ends it. A stream that has gained replicas can remember the ID of a write that it
 //     has refused, and would refuse all further attempts for its whole duplicate window.
 //   - So does a reconnect, which loses the replies. A duplicate would then cost a round trip.
+//
+// Safety does not depend on the bucket's duplicate window. With a shorter one than the default of
+// two minutes, more retries are stored.
 type WriteID struct {
 	mu         sync.Mutex // guards the fields below
 	value      string     // "" if the next attempt needs a new one

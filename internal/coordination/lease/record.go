@@ -31,6 +31,9 @@ type PIDRecord struct {
 	// LeaseMS repeats the lease of the holder's session. The session's record has a TTL, so a server
 	// whose clock is ahead can remove it while the lease is valid, but a held claim has none.
 	// Claims in old stores lack the field.
+	//
+	// A placeholder for the absent session would give a challenger a revision as its guard, but a
+	// challenger has no permission to write another's session.
 	LeaseMS int64 `json:"lease_ms,omitempty"`
 	// Process identifies the holder's process for other processes on its machine: see awaitExit.
 	Process string `json:"process,omitempty"`

@@ -12,6 +12,8 @@ import (
 // stop is called, the session renews as early as that needs to outlast an election among the
 // bucket's replicas: see replicatedRenewInterval. This never moves a deadline, so safety does not
 // depend on it. stop is idempotent.
+//
+// A shorter grace would cost no writes, but work relies on it to stop.
 func (s *Session) RenewEarly(grace time.Duration) (stop func()) {
 	if !needsEarlyRenewal(s.cfg.Lease, grace) {
 		return func() {}

@@ -16,7 +16,11 @@ import (
 
 // This file has all private names of nats-server that the package uses. They are looked up while a
 // test runs. With go:linkname, a server that lacks one would keep whole test programs from linking.
-// docs/internals/decisions/servers.md lists them.
+// TestServerHasThePrivateNames fails with the missing name. A changed signature of createRoute
+// cannot be detected, and would crash the tests.
+//
+// The listeners are needed to end their calls of Accept, during which fake time stands still, and
+// raftNodes to find and move the leaders of all Raft groups.
 
 const createRouteName = "github.com/nats-io/nats-server/v2/server.(*Server).createRoute"
 

@@ -9,6 +9,8 @@ import "time"
 // One message at a time is timed until its ack, as a sample. All bytes that were in flight with it have
 // arrived by then, which gives the rate. The limit is what that rate delivers in two round trips plus
 // queueAllowance. Senders that share a path are delayed by each other's queues, so all of them slow down.
+//
+// Messages have another limit than byte streams, so that a request does not wait for a turn.
 type InflightLimit struct {
 	limit       uint64
 	sent, acked uint64 // total bytes

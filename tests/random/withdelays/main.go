@@ -4,7 +4,9 @@
 //
 //	go run ./tests/random/withdelays ./tests/random -v -seeds 1-100
 //
-// Only tests that call delay.Start are delayed.
+// Some races need one goroutine to fall behind another, which seldom happens by itself. So the
+// library may yield or sleep at its locks, channel operations and go statements, and the seed
+// chooses which of these points are slow. Only tests that call delay.Start are delayed.
 package main
 
 import (
