@@ -121,3 +121,30 @@ func TestDeletedGroupDoesNotReturnAfterServerCrash(t *testing.T) {
 		}
 	})
 }
+
+// The operator deletes a group in order to handle its stream again, and also goes back to an output
+// that the group had before its last one.
+func TestDeleteGroupRemovesTheProgressOfFormerOutputs(t *testing.T) {
+	natstest.Long(t)
+	onOneAndThreeServers(t, func(t *testing.T, d *deployment) {
+		first := Config{Output: d.output()}
+		d.send("ada")
+		d.runBriefly("a", first, billData)
+		d.send("ada")
+		d.runBriefly("b", Config{Output: Output{Stream: "BILLS", Progress: "bills.second"}}, billData)
+		d.send("ada")
+		d.runBriefly("c", Config{Output: Output{Stream: "BILLS", Progress: "bills.third"}}, billData)
+
+		natstest.Check(t, DeleteGroup(natstest.Within(t, time.Minute), d.process("operator").node, Config{Group: "g"}))
+		for _, subjects := range []string{"bills.progress.*", "bills.second.*", "bills.third.*"} {
+			if left := d.stored(subjects); len(left) > 0 {
+				t.Errorf("DeleteGroup has left %d cursors under %s", len(left), subjects)
+			}
+		}
+
+		d.runBriefly("d", first, billData)
+		if got, want := d.stored("bills.of.*"), []string{"0", "1", "2", "0", "1", "2"}; !slices.Equal(got, want) {
+			t.Errorf("the outputs are %q, want %q", got, want)
+		}
+	})
+}

@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -158,16 +161,17 @@ func TestReturnToTheOutputOfACrashedMemberRepeatsNothing(t *testing.T) {
 	})
 }
 
-// The cursor that is left in the former output covers the messages, but a reset must replay them.
-func TestResetUnderAnotherOutputOutlastsTheReturn(t *testing.T) {
-	natstest.Long(t)
+// checkReplayOutlastsTheReturn lets a group change its output, and calls startOver, after which the
+// group must handle both of its messages again. It has not handled the second one yet when it
+// returns to the former output, whose cursor covers that message.
+func checkReplayOutlastsTheReturn(t *testing.T, startOver func(ctx context.Context, operator *fabric.Node) error) {
 	onOneAndThreeServers(t, func(t *testing.T, d *deployment) {
 		former := Config{Output: d.output()}
 		other := Config{Output: Output{Stream: "BILLS", Progress: "bills.other"}}
 		d.send("ada", "ada")
 		d.runBriefly("a", former, billData)
 		d.runBriefly("b", other, ignoreMessage)
-		natstest.Must(ResetGroup(natstest.Within(t, time.Minute), d.process("operator").node, Config{Group: "g"}))(t)
+		natstest.Check(t, startOver(natstest.Within(t, time.Minute), d.process("operator").node))
 		d.runBriefly("c", other, failFrom(2))
 
 		d.start("d", former, billData)
@@ -176,6 +180,14 @@ func TestResetUnderAnotherOutputOutlastsTheReturn(t *testing.T) {
 		if got, want := d.stored("bills.of.*"), []string{"0", "1", "1"}; !slices.Equal(got, want) {
 			t.Errorf("the outputs are %q, want %q", got, want)
 		}
+	})
+}
+
+func TestResetUnderAnotherOutputOutlastsTheReturn(t *testing.T) {
+	natstest.Long(t)
+	checkReplayOutlastsTheReturn(t, func(ctx context.Context, operator *fabric.Node) error {
+		_, err := ResetGroup(ctx, operator, Config{Group: "g"})
+		return err
 	})
 }
 
@@ -224,25 +236,17 @@ func TestFormerOutputCoversNoMessageAfterATruncation(t *testing.T) {
 	})
 }
 
-// The cursor that is left in the former output belongs to the deleted group. The new one has not
-// handled the second message when it gets that output.
+// The cursor that is left in the former output belongs to the deleted group. The deletion misses it
+// if the change of the output is not recorded, as after one by release 0.21.0.
 func TestFormerOutputCoversNoMessageOfARecreatedGroup(t *testing.T) {
 	natstest.Long(t)
-	onOneAndThreeServers(t, func(t *testing.T, d *deployment) {
-		former := Config{Output: d.output()}
-		other := Config{Output: Output{Stream: "BILLS", Progress: "bills.other"}}
-		d.send("ada", "ada")
-		d.runBriefly("a", former, billData)
-		d.runBriefly("b", other, ignoreMessage)
-		natstest.Check(t, DeleteGroup(natstest.Within(t, time.Minute), d.process("operator").node, Config{Group: "g"}))
-		d.runBriefly("c", other, failFrom(2))
-
-		d.start("d", former, billData)
-		time.Sleep(10 * time.Second)
-
-		if got, want := d.stored("bills.of.*"), []string{"0", "1", "1"}; !slices.Equal(got, want) {
-			t.Errorf("the outputs are %q, want %q", got, want)
+	checkReplayOutlastsTheReturn(t, func(ctx context.Context, operator *fabric.Node) error {
+		key := formerOutputPrefix("g") + consumerecord.OutputClaim{Stream: "BILLS", Progress: "bills.progress"}.Fingerprint()
+		forget := func([]byte) ([]byte, error) { return nil, nil }
+		if err := inside.Host(operator).Session.Bucket().Update(ctx, key, 0, forget); err != nil {
+			return err
 		}
+		return DeleteGroup(ctx, operator, Config{Group: "g"})
 	})
 }
 
