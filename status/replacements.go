@@ -85,15 +85,47 @@ func (f *Fabric) markReplaced() {
 		if !d.Failed || !f.workTakenOver(d) {
 			continue
 		}
-		at := slices.IndexFunc(free, func(s successor) bool {
-			later := s.joined.After(d.lastAlive()) || d.life.endRev > 0 && s.inc > d.life.endRev
-			return later && s.inc > d.Incarnation && s.groups == d.life.groups
-		})
+		at := slices.IndexFunc(free, func(s successor) bool { return f.canReplace(s, d) })
 		if at >= 0 {
 			d.ReplacedBy = free[at].pid
 			free = slices.Delete(free, at, at+1)
 		}
 	}
+}
+
+// canReplace reports whether s has joined the groups of d since d was last known to be alive.
+func (f *Fabric) canReplace(s successor, d *Departure) bool {
+	if s.inc <= d.Incarnation || s.groups != d.life.groups {
+		return false
+	}
+
+	// A member of a backup has never renewed its lease in this bucket. Its failure is dated when the
+	// first new members record it, but it was gone before any of them joined. One that returns
+	// under its PID only takes its own place.
+	if d.Incarnation < f.origin.firstRev && d.life.renewed.IsZero() {
+		return s.inc >= f.origin.firstRev && !f.origin.earlierPIDs[s.pid]
+	}
+	return s.joined.After(d.lastAlive()) || d.life.endRev > 0 && s.inc > d.life.endRev
+}
+
+// A bucketOrigin tells the members that a restore or a move has copied into the bucket from those
+// that have joined since. It is zero in a past snapshot.
+type bucketOrigin struct {
+	firstRev    uint64              // copied incarnations are below it
+	earlierPIDs map[fabric.PID]bool // the PIDs of those among them that have departed
+}
+
+func (s *snapshot) bucketOrigin() bucketOrigin {
+	if s.bucketInfo == nil {
+		return bucketOrigin{}
+	}
+	origin := bucketOrigin{firstRev: s.bucketInfo.Config.FirstSeq, earlierPIDs: map[fabric.PID]bool{}}
+	for _, d := range s.members.Gone {
+		if d.Inc < origin.firstRev {
+			origin.earlierPIDs[fabric.PID(d.PID)] = true
+		}
+	}
+	return origin
 }
 
 // workTakenOver reports whether d's process is gone, and nothing is waiting for it or was left undone.
