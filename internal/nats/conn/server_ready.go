@@ -22,6 +22,10 @@ import (
 var errServerNotReady = errors.New("the in-process server is not ready for connections: " +
 	"let it finish loading its store, or look in its log for a failed start")
 
+var errHiddenServer = errors.New("the provider of nats.InProcessServer hides whether its server has " +
+	"loaded its store, and joining too early can erase streams: " +
+	"pass the server itself, or forward its method ReadyForConnections")
+
 // serverProbeTimeout limits each probe of an in-process server. It is short, because no context
 // can interrupt such a wait, and nats.go holds the connection's lock during an attempt.
 const serverProbeTimeout = 100 * time.Millisecond
@@ -32,6 +36,31 @@ const serverProbeTimeout = 100 * time.Millisecond
 type ownServer interface {
 	nats.InProcessConnProvider
 	ReadyForConnections(time.Duration) bool
+}
+
+// checkProvider refuses a provider that has an ownServer in a field, but is not one itself, because
+// a node could not wait for that server. provider may be nil.
+//
+// Any other provider passes. It may lead to a server that needs no wait, as that of package
+// embedded, and the protocol does not show whether a server is loading.
+func checkProvider(provider nats.InProcessConnProvider) error {
+	if _, canWait := provider.(ownServer); canWait || provider == nil {
+		return nil
+	}
+
+	t := reflect.TypeOf(provider)
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	if t.Kind() != reflect.Struct {
+		return nil
+	}
+	for field := range t.Fields() {
+		if field.Type.Implements(reflect.TypeFor[ownServer]()) {
+			return fmt.Errorf("%w on %T", errHiddenServer, provider)
+		}
+	}
+	return nil
 }
 
 // dialLoadedServer connects to provider. It fails if that is an ownServer which may still be
@@ -129,7 +158,11 @@ func CheckBeforeCreate(nc *nats.Conn) error {
 
 // awaitBorrowedServer waits until the server of a borrowed connection has loaded its store.
 func awaitBorrowedServer(ctx context.Context, cfg Config) error {
-	srv, ok := InProcessServer(cfg.Borrowed).(ownServer)
+	provider := InProcessServer(cfg.Borrowed)
+	if err := checkProvider(provider); err != nil {
+		return fmt.Errorf("%w: Config.Conn: %w", errdefs.ErrConnect, err)
+	}
+	srv, ok := provider.(ownServer)
 	if !ok {
 		return nil
 	}

@@ -64,6 +64,48 @@ func TestDialWaitsForInProcessServer(t *testing.T) {
 	}
 }
 
+// A hidingProvider forwards only InProcessConn.
+type hidingProvider struct{ srv *server.Server }
+
+func (p hidingProvider) InProcessConn() (net.Conn, error) { return p.srv.InProcessConn() }
+
+// A forwardingProvider is a hidingProvider that follows the advice of the refusal.
+type forwardingProvider struct{ hidingProvider }
+
+func (p forwardingProvider) ReadyForConnections(timeout time.Duration) bool {
+	return p.srv.ReadyForConnections(timeout)
+}
+
+func TestDialRefusesProviderThatHidesItsServer(t *testing.T) {
+	natstest.FakeTime(t, func(t *testing.T) {
+		hiding := hidingProvider{startOwnServer(t, func(*server.Options) {})}
+		for name, tt := range map[string]struct {
+			provider nats.InProcessConnProvider
+			want     error
+		}{
+			"a value":                   {hiding, errHiddenServer},
+			"a pointer":                 {&hiding, errHiddenServer},
+			"a type that also forwards": {forwardingProvider{hiding}, nil},
+		} {
+			owned, borrowed := config(nats.InProcessServer(tt.provider)), config()
+			borrowed.Borrowed = natstest.Dial(t, "", nats.InProcessServer(tt.provider))
+
+			for kind, cfg := range map[string]Config{"owned": owned, "borrowed": borrowed} {
+				c, err := Dial(natstest.Within(t, time.Minute), cfg)
+				if err == nil {
+					c.Close()
+				}
+				if option, ok := errors.AsType[*OptionError](err); ok {
+					err = option.Err
+				}
+				if !errors.Is(err, tt.want) {
+					t.Errorf("%s, %s: Dial = %v, want %v", name, kind, err, tt.want)
+				}
+			}
+		}
+	})
+}
+
 // Each attempt counts against nats.MaxReconnects, so it must not fail at once.
 func TestOneAttemptOutlastsAShortLoad(t *testing.T) {
 	opts := &server.Options{JetStream: true, StoreDir: t.TempDir(), DontListen: true, NoSigs: true}
