@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"io"
 	"os"
 	"os/signal"
@@ -25,11 +26,13 @@ func startSignalHandling() {
 }
 
 // withCommandInFakeTime is natstest.Bubble for a test that runs the command in its own process.
+// A wrapped command is not started, and succeeds at once.
 func withCommandInFakeTime(t *testing.T, test func(*testing.T, *natstest.Server, lineRunner)) {
 	startSignalHandling()
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		root := func(a *cli.App) *cobra.Command {
 			a.NATS = []nats.Option{nats.InProcessServer(s.Provider())}
+			a.FakeCommand = func(context.Context) int { return 0 }
 			return newRoot(a)
 		}
 		test(t, s, func(wantCode int, line string, stdout io.Writer) string {

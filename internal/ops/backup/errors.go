@@ -11,6 +11,8 @@ var (
 	ErrNoStream = errors.New("no such stream")
 	// ErrUnnamedStreams means that nobody has said whether some streams belong in a backup.
 	ErrUnnamedStreams = errors.New("the backup is written, but without the account's other streams")
+	// ErrClosed means that a bucket may be incomplete, and that no process has opened it yet.
+	ErrClosed = errors.New("the bucket is closed, because it is new or has lost writes")
 	// ErrOldServer means that the servers cannot restore a backup.
 	ErrOldServer = errors.New("a restore needs nats-server 2.15 or later")
 	// ErrExists means that a restore would overwrite data.
