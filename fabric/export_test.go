@@ -42,5 +42,5 @@ func mustOpen(t testing.TB, ctx context.Context, n *Node, to PID, name string, s
 	return natstest.Must(n.OpenStream(ctx, to, name, size))(t)
 }
 
-// ForgetAnnouncedSize makes Close declare a short stream complete.
-func ForgetAnnouncedSize(s *OutStream) { s.left = 0 }
+// ForgetAnnouncedSize makes s write a stream of any length, and declare it complete.
+func ForgetAnnouncedSize(s *OutStream) { s.left = -1 }

@@ -318,3 +318,58 @@ func TestShortStreamFailsAtBothEnds(t *testing.T) {
 		}
 	})
 }
+
+func TestLongStreamFailsAtBothEnds(t *testing.T) {
+	readers := map[string]func(*fabric.InStream) ([]byte, error){
+		"to the end": func(in *fabric.InStream) ([]byte, error) { return io.ReadAll(in) },
+		"by size":    func(in *fabric.InStream) ([]byte, error) { return io.ReadAll(io.LimitReader(in, in.Size)) },
+	}
+	onOneAndThreeServers(t, func(t *testing.T, join func(fabric.Config) *fabric.Node) {
+		a, b := join(fabric.Config{PID: "a"}), join(fabric.Config{PID: "b"})
+		await(t, a, "a", "b")
+
+		for reader, read := range readers {
+			for name, writerChecks := range map[string]bool{"the writer notices": true, "only the reader notices": false} {
+				out := mustOpen(t, t.Context(), a, "b", "x", 4)
+				in := natstest.Must(b.AcceptStream(within(t, time.Minute)))(t)
+				if !writerChecks {
+					fabric.ForgetAnnouncedSize(out)
+				}
+				natstest.Must(out.Write([]byte("so")))(t)
+				if _, err := out.Write([]byte("me more")); writerChecks && !errors.Is(err, fabric.ErrStreamAborted) {
+					t.Errorf("%s, %s: Write = %v, want ErrStreamAborted", reader, name, err)
+				}
+				time.Sleep(time.Second)
+
+				defer time.AfterFunc(10*time.Second, func() { in.Close() }).Stop() // ends a read that waits
+				if got, err := read(in); !errors.Is(err, fabric.ErrStreamAborted) {
+					t.Errorf("%s, %s: read %q, %v, want ErrStreamAborted", reader, name, got, err)
+				}
+				in.Close()
+				if err := out.Close(); !errors.Is(err, fabric.ErrStreamAborted) {
+					t.Errorf("%s, %s: Close = %v, want ErrStreamAborted", reader, name, err)
+				}
+			}
+		}
+	})
+}
+
+// The reader has got all announced bytes before any further one arrives, and closes afterwards.
+func TestLongStreamFailsAtItsWriterAfterAReadBySize(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, _, b := joinTwo(t, s)
+		out := mustOpen(t, t.Context(), a, "b", "x", 4)
+		fabric.ForgetAnnouncedSize(out)
+		natstest.Must(out.Write([]byte("some")))(t)
+		in := natstest.Must(b.AcceptStream(within(t, time.Minute)))(t)
+		natstest.Must(io.CopyN(io.Discard, in, in.Size))(t)
+
+		natstest.Must(out.Write([]byte("more")))(t)
+		time.Sleep(time.Second)
+		in.Close()
+
+		if err := out.Close(); !errors.Is(err, fabric.ErrStreamAborted) {
+			t.Errorf("Close = %v, want ErrStreamAborted", err)
+		}
+	})
+}

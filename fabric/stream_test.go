@@ -283,6 +283,7 @@ func TestStreamReadBySize(t *testing.T) {
 		}
 		natstest.Check(t, c.end(in))
 		if c.more != "" {
+			ForgetAnnouncedSize(out)
 			_, _ = out.Write([]byte(c.more)) // Close says it
 		}
 		if err := out.Close(); !errors.Is(err, c.want) {

@@ -21,6 +21,7 @@ type Stream struct {
 
 	// Link.mu guards the fields below.
 	read   int64    // bytes read so far
+	total  int64    // bytes accepted so far
 	parts  [][]byte // accepted, but not read yet
 	crc    uint32   // checksum of all accepted bytes
 	err    error    // why no more data will arrive; io.EOF is acknowledged only when the reader closes
@@ -72,6 +73,7 @@ func (l *Link) processStreamPart(a *Arrival) (more bool) {
 	case s.err != nil:
 	case it.More:
 		s.parts = append(s.parts, it.Data)
+		s.total += int64(len(it.Data))
 	default:
 		s.err = errdefs.ErrStreamAborted
 	}
@@ -119,6 +121,10 @@ func (s *Stream) tryRead(p []byte) (n int, wait bool, err error) {
 	l := s.Link
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if s.isTooLong() { // at once, because a reader that stops at Size would not notice
+		return 0, false, fmt.Errorf("%w: it is longer than the %d announced bytes; "+
+			"its writer must announce -1 if the size is not known", errdefs.ErrStreamAborted, s.Size)
+	}
 	if len(s.parts) == 0 && s.err == io.EOF && s.read < s.Size {
 		return 0, false, fmt.Errorf("%w: it has ended after %d of %d announced bytes", errdefs.ErrStreamAborted, s.read, s.Size)
 	}
@@ -144,6 +150,9 @@ func (s *Stream) tryRead(p []byte) (n int, wait bool, err error) {
 	return n, false, nil
 }
 
+// isTooLong reports whether more bytes have arrived than were announced. The caller holds Link.mu.
+func (s *Stream) isTooLong() bool { return s.Size >= 0 && s.total > s.Size }
+
 // Finish closes the reading end. abort means that the reader could not use what it has read. If Finish
 // returns true, the caller must send Link.NextAck to the writer immediately, because the reader's node may
 // be about to leave.
@@ -160,7 +169,7 @@ func (s *Stream) Finish(abort bool) (sendAck bool) {
 	switch {
 	case s.err == io.EOF && !abort && len(s.parts) == 0 && s.read >= s.Size:
 		l.win.Accepted(0) // acknowledge the end of the stream, which the writer waits for
-	case s.err == nil && !abort && s.read == s.Size:
+	case s.err == nil && !abort && s.read == s.Size && !s.isTooLong():
 		s.err, l.fullyRead = io.ErrClosedPipe, true // only the end is missing: processStreamPart accepts it later
 	case s.err == nil, s.err == io.EOF:
 		s.err, l.win = io.ErrClosedPipe, nil // the writer gets "no such link"
