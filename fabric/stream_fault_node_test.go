@@ -341,7 +341,8 @@ func TestLongStreamFailsAtBothEnds(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 
-				defer time.AfterFunc(10*time.Second, func() { in.Close() }).Stop() // ends a read that waits
+				// A read that waits for the end of the stream must fail, and not hang.
+				defer time.AfterFunc(10*time.Second, func() { in.Close() }).Stop()
 				if got, err := read(in); !errors.Is(err, fabric.ErrStreamAborted) {
 					t.Errorf("%s, %s: read %q, %v, want ErrStreamAborted", reader, name, got, err)
 				}

@@ -118,7 +118,8 @@ func (s *Store) upgradeDeadAge(ctx context.Context, mayUpdate bool) {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout/2) // a missing permission causes a timeout
+	// A missing permission causes a timeout, for which Join must not wait long.
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout/2)
 	defer cancel()
 	removed, err := s.RemoveFormerDeadAge(ctx, false)
 	if err != nil {
