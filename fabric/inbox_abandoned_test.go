@@ -33,7 +33,6 @@ func TestClosingNodeLogsUnhandledMessages(t *testing.T) {
 		"a topic":              {receive: topic, message: fabric.Message{Topic: "news"}, want: allButTheFirst},
 		"Drain":                {receive: handle, message: reliable, drain: true},
 		"an unread inbox":      {receive: topic, message: fast},
-		"unread and confirmed": {receive: topic, message: reliable, warn: true, want: []string{"messages=5"}},
 		"left for Receive":     {receive: receiveOne, message: reliable, warn: true, want: allButTheFirst},
 		"durable":              {receive: handle, message: fabric.Message{To: "b", Mode: fabric.Durable}},
 		"durable behind a key": {receive: byKey, message: fabric.Message{To: "b", Mode: fabric.Durable, Type: "k"}},

@@ -242,23 +242,31 @@ func TestLeaveReleasesItsCallersLockForTheHandlers(t *testing.T) {
 	})
 }
 
-func TestLeaveWarnsOfAnUnreadInboxUnlessItDrops(t *testing.T) {
+func TestLeaveReportsAnUnreadInboxUnlessItDrops(t *testing.T) {
 	for name, row := range map[string]struct {
 		policy fabric.Policy
+		mode   fabric.Mode
 		want   int
 	}{
-		"Block":      {policy: fabric.Block, want: 1},
-		"DropNewest": {policy: fabric.DropNewest, want: 0},
+		"Acked":      {policy: fabric.Block, mode: fabric.Acked, want: 2},
+		"Reliable":   {policy: fabric.Block, mode: fabric.Reliable, want: 2},
+		"Reject":     {policy: fabric.Reject, mode: fabric.Acked, want: 2},
+		"Fast":       {policy: fabric.Block, mode: fabric.Fast, want: 0},
+		"DropNewest": {policy: fabric.DropNewest, mode: fabric.Acked, want: 0},
 	} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
-			capture, warnings := captureLines("confirmed to their senders")
-			a, _, b := joinTwo(t, s, capture, func(c *fabric.Config) { c.Inbox.OnFull = row.policy })
-			sendNumbered(t, a, fabric.Acked, 1)
+			a, _, b := joinTwo(t, s, func(c *fabric.Config) { c.Inbox.OnFull = row.policy })
+			sendNumbered(t, a, row.mode, 2)
+			natstest.Check(t, a.Flush(t.Context()))
 
-			natstest.Check(t, b.Leave(t.Context()))
+			lost := unfinishedAtLeave(t.Context(), t, b)
 
-			if got := warnings(); len(got) != row.want {
-				t.Errorf("Leave has logged %q, want %d warnings", got, row.want)
+			time.Sleep(time.Second)
+			if lost.Unhandled != row.want {
+				t.Errorf("Leave counts %d unhandled messages, want %d", lost.Unhandled, row.want)
+			}
+			if got := int(a.Stats().Undeliverable); got != row.want {
+				t.Errorf("the sender has learned of %d messages, want %d", got, row.want)
 			}
 		})
 	}
