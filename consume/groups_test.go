@@ -2,6 +2,7 @@ package consume
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"reflect"
 	"slices"
@@ -118,6 +119,27 @@ func TestDeletedGroupDoesNotReturnAfterServerCrash(t *testing.T) {
 		b.s.RestartAsAfterCrash()
 		if groups := natstest.Must(ListGroups(ctx, operator))(t); len(groups) > 0 {
 			t.Errorf("the deleted group is back: %+v", groups)
+		}
+	})
+}
+
+// Another environment that still runs release 0.21.0 may use the output that the group has left.
+func TestDeleteGroupKeepsFormerProgressThatNamesNoFabric(t *testing.T) {
+	natstest.Long(t)
+	onOneAndThreeServers(t, func(t *testing.T, d *deployment) {
+		d.send("ada")
+		d.runBriefly("a", Config{Output: d.output()}, billData)
+		d.send("ada")
+		d.runBriefly("b", Config{Output: Output{Stream: "BILLS", Progress: "bills.second"}}, billData)
+		cursor, _ := consumerecord.ParseOutputCursor([]byte(d.stored("bills.progress.*")[0]))
+		cursor.Fabric = ""
+		theirs := string(natstest.Must(json.Marshal(cursor))(t))
+		natstest.Must(d.js.Publish(t.Context(), "bills.progress.0", []byte(theirs)))(t)
+
+		natstest.Check(t, DeleteGroup(natstest.Within(t, time.Minute), d.process("operator").node, Config{Group: "g"}))
+
+		if left := d.stored("bills.progress.*"); !slices.Contains(left, theirs) {
+			t.Errorf("DeleteGroup has left the cursors %q, want %q among them", left, theirs)
 		}
 	})
 }

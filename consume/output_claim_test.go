@@ -241,7 +241,7 @@ func TestFormerOutputCoversNoMessageAfterATruncation(t *testing.T) {
 func TestFormerOutputCoversNoMessageOfARecreatedGroup(t *testing.T) {
 	natstest.Long(t)
 	checkReplayOutlastsTheReturn(t, func(ctx context.Context, operator *fabric.Node) error {
-		key := formerOutputPrefix("g") + consumerecord.OutputClaim{Stream: "BILLS", Progress: "bills.progress"}.Fingerprint()
+		key := consumerecord.FormerOutputPrefix("g") + consumerecord.OutputClaim{Stream: "BILLS", Progress: "bills.progress"}.Fingerprint()
 		forget := func([]byte) ([]byte, error) { return nil, nil }
 		if err := inside.Host(operator).Session.Bucket().Update(ctx, key, 0, forget); err != nil {
 			return err

@@ -9,6 +9,7 @@
 //	requests     the outstanding [Request] values
 //	done-ID-SEQ  a [StragglerResult]
 //	output       an [OutputClaim]
+//	output-HASH  the [OutputClaim] of a former output
 //	audit        an [Audit]
 //	dismissed    a [Dismissal]
 //	reset        a [Reset]
@@ -45,6 +46,10 @@ func AuditKey(group string) string            { return bucketkey.GroupValue(grou
 func DismissalKey(group string) string        { return bucketkey.GroupValue(group, "dismissed") }
 func ResetKey(group string) string            { return bucketkey.GroupValue(group, ResetName) }
 func ReportKey(pid, group string) string      { return bucketkey.ConsumerReport(pid, group) }
+
+// FormerOutputPrefix begins the keys of the claims that another output has replaced. Their cursors
+// stay in the stream in case the group returns to them, so a deletion must be able to find them.
+func FormerOutputPrefix(group string) string { return OutputClaimKey(group) + "-" }
 
 // AllValues returns a pattern for the keys of all records of a group, except its reports.
 func AllValues(group string) string { return bucketkey.GroupValue(group, "*") }
