@@ -36,6 +36,15 @@ type missingServerError struct {
 func (e *missingServerError) Error() string { return e.refusal.Error() + "; " + e.advice }
 func (e *missingServerError) Unwrap() error { return e.refusal.err }
 
+// oneReplicaAdvice is the advice for a new bucket.
+const oneReplicaAdvice = missingServerAdvice + "; if the cluster has fewer servers, set Config.Replicas or --replicas 1"
+
+// AdvisesOneReplica reports whether err says that a new bucket may need fewer replicas.
+func AdvisesOneReplica(err error) bool {
+	missing, ok := errors.AsType[*missingServerError](err)
+	return ok && missing.advice == oneReplicaAdvice
+}
+
 // explainMissingServer adds advice to an error from creating the staging stream, if a missing
 // server can be its cause. replicas is the bucket's number of replicas.
 func (b *Bucket) explainMissingServer(err error, replicas int) error {
