@@ -189,7 +189,7 @@ func (m *Member) Close(ctx context.Context) error {
 		m.signals.Stop()
 		m.cancel()
 		m.wg.Wait()
-		m.err = m.node.Leave(ctx)
+		m.err = own.Leave(ctx, m.node)
 		m.stopped <- true
 	})
 	return m.err

@@ -139,3 +139,15 @@ func TestPartitionArrayIgnoresHugePIDs(t *testing.T) {
 		t.Errorf("PartitionArray has %d elements, want 3", len(got))
 	}
 }
+
+// A Member has no call that reads its inbox, so what others have sent to it is no error of Close.
+func TestCloseIgnoresUnreadMessages(t *testing.T) {
+	t.Parallel() // in real time, because Open subscribes to signals
+	url := natstest.Start(t).URL()
+	m := natstest.Must(Raft.Open(t.Context(), fabric.Config{Cluster: "c", PID: "1", URL: url}, Raft.Config{}))(t)
+	other := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "c", PID: "other", URL: url}))(t)
+	defer other.Leave(t.Context())
+	natstest.Check(t, other.SendMsg(t.Context(), &fabric.Message{To: "1", Mode: fabric.Acked}))
+
+	natstest.Check(t, m.Close(t.Context()))
+}
