@@ -34,7 +34,8 @@ func hasFormerAge(cfg jetstream.StreamConfig, former time.Duration) bool {
 	return cfg.MaxAge == former && cfg.Metadata[chosenAgeKey] == ""
 }
 
-var errSizeLimitLowered = errors.New("it refuses messages, because the disk is nearly full or a repair " +
+// ErrSizeLimitLowered means that RemoveFormerDeadAge cannot update the stream now.
+var ErrSizeLimitLowered = errors.New("it refuses messages, because the disk is nearly full or a repair " +
 	"is renewing it; free disk space or finish that repair, and try again")
 
 // RemoveFormerDeadAge removes the age limit that an earlier release has given to the stream of dead
@@ -74,7 +75,7 @@ func (s *Store) RemoveFormerDeadAge(ctx context.Context, dry bool) (found []*Con
 		return s.removeAge(ctx, cfg, raw)
 	})
 	if err == nil && postponed {
-		err = errSizeLimitLowered
+		err = ErrSizeLimitLowered
 	}
 	if err != nil {
 		return nil, fmt.Errorf("remove the age limit of stream %s: %w", name, err)
