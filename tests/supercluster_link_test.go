@@ -1,7 +1,6 @@
 package tests
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/url"
@@ -125,10 +124,9 @@ func (f *linkedFabric) join(pid fabric.PID, side int) *fabric.Node {
 // crash disconnects n permanently.
 func (f *linkedFabric) crash(n *fabric.Node) {
 	f.paths[n].Sever()
-	canceled, cancel := context.WithCancel(f.t.Context())
-	cancel()
+	expired := natstest.Within(f.t, 0) // without a deadline, Leave would retry for a whole lease
 	var leaving sync.WaitGroup
-	leaving.Go(func() { _ = n.Leave(canceled) })
+	leaving.Go(func() { _ = n.Leave(expired) })
 	f.t.Cleanup(leaving.Wait)
 }
 
