@@ -99,8 +99,8 @@ func (f *Fabric) canReplace(s successor, d *Departure) bool {
 		return false
 	}
 
-	// A member of a backup has never renewed its lease in this bucket. Its failure is dated when the
-	// first new members record it, but it was gone before any of them joined. One that returns
+	// A member of a backup has never renewed its lease in this bucket. Its failure is dated when
+	// the first new members record it, but it was gone before any of them joined. One that returns
 	// under its PID only takes its own place.
 	if d.Incarnation < f.origin.firstRev && d.life.renewed.IsZero() {
 		return s.inc >= f.origin.firstRev && !f.origin.earlierPIDs[s.pid]
