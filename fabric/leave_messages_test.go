@@ -257,7 +257,7 @@ func TestLeaveReportsAnUnreadInboxUnlessItDrops(t *testing.T) {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			a, _, b := joinTwo(t, s, func(c *fabric.Config) { c.Inbox.OnFull = row.policy })
 			sendNumbered(t, a, row.mode, 2)
-			natstest.Check(t, a.Flush(t.Context()))
+			time.Sleep(time.Second) // until they are in the inbox, and confirmed
 
 			lost := unfinishedAtLeave(t.Context(), t, b)
 
