@@ -24,7 +24,7 @@ const (
 
 	// knownVersion makes repairStore act, whichever nats-server the tests are built with. They then
 	// show whether checkConfigFormat can accept that server too.
-	knownVersion = "2.15.3"
+	knownVersion = "2.15.4"
 )
 
 // An editedStore has a stream with one message and the consumer C. Both have been edited.
@@ -248,7 +248,7 @@ func TestRepairDecidesAlikeOrStaysOut(t *testing.T) {
 		{stream: ownStream, sumAge: 0, want: unchanged},
 		{stream: ownStream, sumAge: -time.Hour, want: unchanged},
 	} {
-		for version, want := range map[string]string{"2.15.3": tt.want, "2.15.4": tt.want, "2.15.5": unchanged, "2.16.0": unchanged} {
+		for version, want := range map[string]string{"2.15.4": tt.want, "2.15.5": unchanged, "2.16.0": unchanged} {
 			dir := t.TempDir()
 			c, other := writeMismatchedConfig(t, dir, tt.stream, tt.sumAge)
 			if tt.staged {

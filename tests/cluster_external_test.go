@@ -163,7 +163,6 @@ func TestServerVersions(t *testing.T) {
 	natstest.Campaign(t)
 	for version, want := range map[string]struct{ refused, warned bool }{
 		"2.10.27": {refused: true}, "2.11.6": {warned: true}, "2.12.7": {warned: true}, "2.14.0": {warned: true}, "": {},
-		recommendedServer: {},
 	} {
 		t.Run("v"+version, func(t *testing.T) {
 			c := natstest.StartSetup(t, 3, natstest.Setup{Versions: []string{version, version, version}})

@@ -16,10 +16,6 @@ import (
 	"github.com/natsfabric/natsfabric/internal/ops/permission"
 )
 
-// recommendedServer is the version that the manual recommends for separate servers. It needs a
-// newer Go than this module, which the go command downloads unless GOTOOLCHAIN forbids that.
-const recommendedServer = "2.15.4"
-
 // TestFlawsOfServers: with real servers, doctor and the log of Join name the flaws of the table in internal/nats/conn. An
 // observer can delete the bucket if and only if they say so.
 func TestFlawsOfServers(t *testing.T) {
@@ -29,7 +25,7 @@ func TestFlawsOfServers(t *testing.T) {
 	})
 	natstest.Check(t, err)
 	users := "accounts { A { jetstream: enabled, users: [ { user: owner, password: secret }\n" + observer + "] } }\nno_auth_user: owner"
-	for _, version := range []string{"2.12.1", "2.14.3", "", recommendedServer} {
+	for _, version := range []string{"2.12.1", "2.14.3", ""} {
 		t.Run("v"+version, func(t *testing.T) {
 			c := natstest.StartSetup(t, 1, natstest.Setup{Versions: []string{version}, Config: users})
 			var log bytes.Buffer

@@ -19,7 +19,7 @@ jobs:
           fetch-depth: 0 # tests build the previous release from the history
       - uses: actions/setup-go@v5
         with:
-          go-version: "1.26"
+          go-version: "1.27"
       - run: go test -timeout 15m ./...
         env:
           FABRIC_TEST: medium
@@ -30,7 +30,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version: "1.26"
+          go-version: "1.27"
       - run: .ci/platforms 386
   checks:
     strategy:
@@ -45,7 +45,7 @@ jobs:
           fetch-depth: 0 # tests build the previous release from the history
       - uses: actions/setup-go@v5
         with:
-          go-version: "1.26"
+          go-version: "1.27"
       - run: FABRIC_TEST=ci .ci/run ${{ matrix.part }}
   vulnerabilities:
     runs-on: ubuntu-latest
@@ -54,6 +54,6 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version: "1.26"
+          go-version: "1.27"
       # Not part of .ci/run, because its result depends on an online database, and so on the day.
       - run: go run "$(grep govulncheck .ci/tools)" ./...

@@ -37,7 +37,7 @@ jobs:
           fetch-depth: 0 # tests build the previous release from the history
       - uses: actions/setup-go@v5
         with:
-          go-version: "1.26"
+          go-version: "1.27"
       - run: sudo apt-get update && sudo apt-get install -y etcd-server prometheus strace groff debootstrap systemd-container # prometheus has promtool
       - if: matrix.campaign == 'platforms'
         run: sudo apt-get install -y --no-install-recommends wine wine64 gcc-mingw-w64-x86-64-win32 qemu-user
@@ -66,7 +66,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version: "1.26"
+          go-version: "1.27"
       - uses: actions/download-artifact@v4
         with:
           pattern: logs-*

@@ -242,27 +242,17 @@ func TestStarPermitsNoLongerSubjects(t *testing.T) {
 	for _, tt := range []struct {
 		name, queue string
 		allow, deny []string
-		isLoose     bool
 	}{
-		{name: "a star", allow: []string{"orders.*"}, isLoose: true},
-		{name: "a star with a queue group", allow: []string{"orders.* q"}, queue: "q", isLoose: true},
-		{name: "a star and another denial", allow: []string{"orders.*"}, deny: []string{"orders.us.>"}, isLoose: true},
-		{name: "a star in place of a fabric's longer subjects", allow: []string{"orders.*", "fab.t.production.*"}, deny: []string{"orders.*.>"}, isLoose: true},
-		{name: "the advised denial", allow: []string{"orders.*"}, deny: []string{"orders.*.>"}},
-		{name: "the advised denial with a queue group", allow: []string{"orders.* q"}, deny: []string{"orders.*.>"}, queue: "q"},
-		{name: "a wider denial", allow: []string{"orders.*"}, deny: []string{"*.*.>"}},
+		{name: "a star", allow: []string{"orders.*"}},
+		{name: "a star with a queue group", allow: []string{"orders.* q"}, queue: "q"},
+		{name: "a star and another denial", allow: []string{"orders.*"}, deny: []string{"orders.us.>"}},
+		{name: "a star in place of a fabric's longer subjects", allow: []string{"orders.*", "fab.t.production.*"}, deny: []string{"orders.*.>"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			permissions := &server.Permissions{Subscribe: &server.SubjectPermission{Allow: tt.allow, Deny: tt.deny}}
 			srv, err := startEmbedded(t, embedded.Config{Options: func(o *server.Options) {
 				o.Users = []*server.User{{Username: "web", Password: "p", Permissions: permissions}}
 			}})
-			if tt.isLoose && server.VERSION == "2.15.3" {
-				if !errors.Is(err, embedded.ErrUnprotected) || !strings.Contains(err.Error(), `.*.>" to that user's deny list`) {
-					t.Errorf("Start = %v, want ErrUnprotected with the rule to add", err)
-				}
-				return
-			}
 			natstest.Check(t, err)
 
 			// The server may refuse the wider subscription, or filter its messages.
