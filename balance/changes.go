@@ -170,7 +170,7 @@ func (g *Group) staticSnapshot() *viewSnapshot {
 	st := g.state.Load()
 	v := &roster.View{Epoch: st.share.Epoch}
 	for _, p := range st.members() {
-		v.Members = append(v.Members, &roster.Member{Inc: 1, Request: roster.Request{Workers: p.Workers}})
+		v.Members = append(v.Members, &roster.Member{Inc: 1, Workers: p.Workers})
 	}
 	return &viewSnapshot{base: v, view: v, placed: byPID(st.members())}
 }

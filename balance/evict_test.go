@@ -100,16 +100,16 @@ func TestEvictionOutlastsItsRecord(t *testing.T) {
 		old     roster.Member
 		want    bool
 	}{
-		"no record":                    {nil, roster.Member{PID: "a", Inc: 7, Assignment: roster.Assignment{Evicted: true}}, true},
+		"no record":                    {nil, roster.Member{PID: "a", Inc: 7, Evicted: true}, true},
 		"no record, nor evicted":       {nil, roster.Member{PID: "a", Inc: 7}, false},
-		"no record, another life":      {nil, roster.Member{PID: "a", Inc: 6, Assignment: roster.Assignment{Evicted: true}}, false},
+		"no record, another life":      {nil, roster.Member{PID: "a", Inc: 6, Evicted: true}, false},
 		"evicted":                      {[]eviction{{PID: "a", Inc: 7}}, roster.Member{PID: "a", Inc: 7}, true},
-		"restored":                     {[]eviction{{PID: "a"}}, roster.Member{PID: "a", Inc: 7, Assignment: roster.Assignment{Evicted: true}}, false},
+		"restored":                     {[]eviction{{PID: "a"}}, roster.Member{PID: "a", Inc: 7, Evicted: true}, false},
 		"evicted, and has rejoined":    {[]eviction{{PID: "a", Inc: 6, Node: node}}, roster.Member{PID: "a", Inc: 6}, true},
-		"evicted, and restarted":       {[]eviction{{PID: "a", Inc: 6, Node: node.Add(1)}}, roster.Member{PID: "a", Inc: 6, Assignment: roster.Assignment{Evicted: true}}, false},
-		"no record, and has rejoined":  {nil, roster.Member{PID: "a", Inc: 6, Since: node, Assignment: roster.Assignment{Evicted: true}}, true},
+		"evicted, and restarted":       {[]eviction{{PID: "a", Inc: 6, Node: node.Add(1)}}, roster.Member{PID: "a", Inc: 6, Evicted: true}, false},
+		"no record, and has rejoined":  {nil, roster.Member{PID: "a", Inc: 6, Since: node, Evicted: true}, true},
 		"another evicted":              {[]eviction{{PID: "b", Inc: 7}}, roster.Member{PID: "a", Inc: 7}, false},
-		"restored, and it was another": {[]eviction{{PID: "b"}}, roster.Member{PID: "a", Inc: 7, Assignment: roster.Assignment{Evicted: true}}, true},
+		"restored, and it was another": {[]eviction{{PID: "b"}}, roster.Member{PID: "a", Inc: 7, Evicted: true}, true},
 	} {
 		view := &roster.View{Key: "v", Epoch: 3, Members: []*roster.Member{&tt.old}}
 		c := memberTracker{

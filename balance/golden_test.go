@@ -22,7 +22,7 @@ func TestGoldenGroupRecords(t *testing.T) {
 
 	w := memberrecord.Record{
 		Key: memberrecord.Key("g1", "a"), PID: "a", Inc: inc, Acked: 7, RejoinMS: 30000, Gone: true, Since: since,
-		Request: memberrecord.Request{Workers: 2, Passive: true, Idle: true, Weight: 3, Zone: "eu", Kind: "sticky", Parts: 9, Membership: 5},
+		Workers: 2, Passive: true, Idle: true, Weight: 3, Zone: "eu", Kind: "sticky", Parts: 9, Membership: 5,
 	}
 	if got, ok := memberrecord.Parse(kv.Entry{Key: w.Key, Value: g.JSON("wish", encoded(t, w))}); !ok || got != w {
 		t.Errorf("the member record of level 1 is read as %+v, %v, want %+v", got, ok, w)
@@ -43,7 +43,7 @@ func TestGoldenGroupRecords(t *testing.T) {
 func TestGoldenPartialRelease(t *testing.T) {
 	want := memberrecord.Record{
 		Key: memberrecord.Key("g1", "a"), PID: "a", Inc: 1, Failed: true,
-		PartialRelease: memberrecord.PartialRelease{Released: "0-3,7", ReleasedAt: 12, Finishing: "9"},
+		Released: "0-3,7", ReleasedAt: 12, Finishing: "9",
 	}
 	stored := natstest.OpenGolden(t, "level6/balance.txt").JSON("partial-release", encoded(t, want))
 	if got, ok := memberrecord.Parse(kv.Entry{Key: want.Key, Value: stored}); !ok || got != want {

@@ -38,9 +38,10 @@ func (p *planner) churn() {
 	switch {
 	case !ok:
 		p.inc++
-		p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Request: roster.Request{
+		p.members[pid] = roster.Member{
+			PID: pid, Inc: p.inc,
 			Passive: p.r.IntN(6) == 0, Workers: 1 + p.r.IntN(3), Membership: p.r.Uint64(), Kind: p.k.String(), Parts: 16 << p.r.IntN(2) * bit(p.k.Partitioned), Zone: fmt.Sprint("z", p.r.IntN(3)),
-		}}
+		}
 		if m = p.members[pid]; m.Passive { // it does not matter what it thinks
 			m.Kind, m.Parts = placement.Kinds[p.r.IntN(len(placement.Kinds))].String(), 48
 			p.members[pid] = m
@@ -239,7 +240,7 @@ func TestPlanUnits(t *testing.T) {
 	for _, k := range []placement.Kind{{Partitioned: true}, {Partitioned: true, Mode: placement.StrictIndex}, {Partitioned: true, PerZone: true}} {
 		for _, wrong := range []int{MaxPartitions + 1, math.MaxInt, 0, -8} {
 			line := func(pid string, inc uint64, parts int) *roster.Member {
-				return &roster.Member{PID: pid, Inc: inc, Request: roster.Request{Workers: 1, Kind: k.String(), Parts: parts}}
+				return &roster.Member{PID: pid, Inc: inc, Workers: 1, Kind: k.String(), Parts: parts}
 			}
 			for _, before := range []*roster.View{
 				{}, {Epoch: 1, Kind: k.String(), Units: wrong, Members: []*roster.Member{line("a", 1, wrong)}},
@@ -262,8 +263,8 @@ func TestPlanUnits(t *testing.T) {
 func TestPlanFixedPartitions(t *testing.T) {
 	k := placement.Kind{Partitioned: true, Mode: placement.StrictIndex}.String()
 	next := &roster.View{Epoch: 1, Members: []*roster.Member{
-		{PID: "a", Inc: 1, Request: roster.Request{Workers: 1, Kind: k, Parts: 32}},
-		{PID: "b", Inc: 2, Request: roster.Request{Workers: 1, Kind: k, Parts: 8}},
+		{PID: "a", Inc: 1, Workers: 1, Kind: k, Parts: 32},
+		{PID: "b", Inc: 2, Workers: 1, Kind: k, Parts: 8},
 	}}
 	viewPlanner{coordinator: coordinatorSettings{kind: k, partitions: 8, fixed: true}}.plan(&roster.View{}, next)
 	if a, b := next.Members[0], next.Members[1]; next.Units != 8 || !a.Refused || b.Slots != "0-7" {
@@ -275,11 +276,11 @@ func TestPlanFixedPartitions(t *testing.T) {
 // former holder has ended, and gives out nothing until then.
 func TestPlanRestoresFixedPartitions(t *testing.T) {
 	k := placement.Kind{Partitioned: true, Mode: placement.StrictIndex}.String()
-	former := &roster.Member{PID: "a", Inc: 1, Request: roster.Request{Workers: 1, Kind: k, Parts: 32}}
+	former := &roster.Member{PID: "a", Inc: 1, Workers: 1, Kind: k, Parts: 32}
 	former.Slots = "0-15"
 	before := &roster.View{Epoch: 1, Kind: k, Units: 32, Members: []*roster.Member{former}}
 	for ended, want := range map[bool]string{false: "", true: "0-7"} {
-		b := &roster.Member{PID: "b", Inc: 2, Request: roster.Request{Workers: 1, Kind: k, Parts: 8}}
+		b := &roster.Member{PID: "b", Inc: 2, Workers: 1, Kind: k, Parts: 8}
 		next := &roster.View{Epoch: 2, Members: []*roster.Member{b}}
 		viewPlanner{coordinator: coordinatorSettings{kind: k, partitions: 8, fixed: true}, ended: map[membershipID]bool{membershipOf(former): ended}}.plan(before, next)
 		if b.Slots != want || ended && next.Units != 8 {
@@ -306,7 +307,7 @@ func TestPlanKeepsPlaces(t *testing.T) {
 			for i := range 5 {
 				p.inc++
 				pid := fmt.Sprint("m", i)
-				p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Request: roster.Request{Workers: 2, Membership: p.inc, Kind: k.String(), Parts: 60 * bit(k.Partitioned)}}
+				p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Workers: 2, Membership: p.inc, Kind: k.String(), Parts: 60 * bit(k.Partitioned)}
 				rest()
 			}
 			had := map[string]placement.Set{}
@@ -348,7 +349,7 @@ func TestPlanPausesOnce(t *testing.T) {
 	for i := range 2 {
 		p.inc++
 		pid := fmt.Sprint("m", i)
-		p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Request: roster.Request{Workers: 1, Membership: p.inc, Kind: p.k.String(), Parts: 60}}
+		p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Workers: 1, Membership: p.inc, Kind: p.k.String(), Parts: 60}
 		for range 2 { // all give up, and all go on
 			p.step()
 			p.learn(true)

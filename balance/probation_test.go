@@ -45,7 +45,7 @@ type probationModel struct {
 
 func (p *probationModel) join(pid string) {
 	p.inc++
-	p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Request: roster.Request{Workers: 1, Membership: p.inc, Kind: p.k.String()}}
+	p.members[pid] = roster.Member{PID: pid, Inc: p.inc, Workers: 1, Membership: p.inc, Kind: p.k.String()}
 	p.up[pid] = 0
 }
 

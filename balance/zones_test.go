@@ -87,7 +87,7 @@ func FuzzZones(f *testing.F) {
 func TestProbationByZone(t *testing.T) {
 	k := placement.Kind{Partitioned: true, PerZone: true}
 	line := func(pid, zone string, inc uint64, strikes int) *roster.Member {
-		m := &roster.Member{PID: pid, Inc: inc, Request: roster.Request{Workers: 1, Kind: k.String(), Parts: 8, Zone: zone}}
+		m := &roster.Member{PID: pid, Inc: inc, Workers: 1, Kind: k.String(), Parts: 8, Zone: zone}
 		m.Strikes = strikes
 		return m
 	}

@@ -39,7 +39,7 @@ func TestGoldenLevel4Messages(t *testing.T) {
 	checkGolden(t, g, "canceled-run", Run{PID: "a", Began: at, Attempt: 1, Failure: "canceled", Canceled: true})
 	g.JSON("candidates", natstest.Must(json.Marshal(waitingMsg{"boss", "i1", []waitingEntry{{"b", 1017, 2}}}))(t))
 	g.JSON("deleted-claim", natstest.Must(json.Marshal(lease.ClaimRecord{State: "released", Deleted: true}))(t))
-	g.JSON("job", natstest.Must(json.Marshal(jobRecord{Job: Job{Schedule: schedule, Runs: []Run{}}, Inherited: at}))(t))
+	g.JSON("job", natstest.Must(json.Marshal(jobRecord{Schedule: schedule, Runs: []Run{}, Inherited: at}))(t))
 }
 
 // The fields that level 5 has added to a run and to the report in a claim are encoded as the golden file says.

@@ -39,7 +39,7 @@ func TestDecidePeriodic(t *testing.T) {
 		{"repeated by hand in the one before", []Run{{Due: at(3), Began: at(22), Ended: at(22), Attempt: 1, Manual: true}}, at(23), true, 1, false},
 		{"only tried by hand", []Run{{Began: at(22), Ended: at(22), Attempt: 1, Manual: true}}, at(23), true, 1, false},
 	} {
-		run, due, err := (&jobRecord{Job: Job{Runs: tt.runs}}).decidePeriodic(tt.now, tt.now, 20*time.Hour)
+		run, due, err := (&jobRecord{Runs: tt.runs}).decidePeriodic(tt.now, tt.now, 20*time.Hour)
 		if due != tt.due || run.Attempt != tt.attempt || errors.Is(err, ErrGivenUp) != tt.given || due && !run.Began.Equal(tt.now) {
 			t.Errorf("%s: periodic() = %+v, %t, %v; want attempt %d, %t", tt.name, run, due, err, tt.attempt, tt.due)
 		}
@@ -165,7 +165,7 @@ func (rec *jobRecord) calledAt(now time.Time, period time.Duration) bool {
 func TestClockIsBehindForAMoment(t *testing.T) {
 	at := func(hour int) time.Time { return time.Date(2027, 3, 1, hour, 0, 0, 0, time.UTC) }
 	for _, ago := range []time.Duration{30 * time.Hour, 365 * 24 * time.Hour} {
-		rec := jobRecord{Job: Job{Since: at(1), Runs: []Run{{PID: "a", Began: at(3), Ended: at(4), Attempt: 1, Due: at(3)}}}}
+		rec := jobRecord{Since: at(1), Runs: []Run{{PID: "a", Began: at(3), Ended: at(4), Attempt: 1, Due: at(3)}}}
 		for _, tt := range []struct {
 			now time.Time
 			due bool

@@ -3,6 +3,7 @@ package fabric
 import (
 	"context"
 	"iter"
+	"slices"
 
 	"github.com/natsfabric/natsfabric/internal/base/latest"
 )
@@ -23,7 +24,7 @@ type eventLog struct {
 
 func (e *events) add(ev Event) {
 	e.log.Update(func(l eventLog) (eventLog, bool) {
-		kept := append(l.kept[:len(l.kept):len(l.kept)], ev)
+		kept := append(slices.Clip(l.kept), ev)
 		drop := max(0, len(kept)-maxBufferedEvents)
 		return eventLog{l.first + drop, kept[drop:]}, true
 	})

@@ -38,7 +38,7 @@ const mailWindow = 256
 func newMailBench(b *testing.B, window int) *mailBench {
 	s := natstest.StartProcesses(b, 1)
 	tx, rx := s.Connect(nats.SkipSubjectValidation()), s.Connect(nats.SkipSubjectValidation())
-	l := &mailBench{done: make(chan struct{}, 1), testPeers: testPeers{fakeView: viewWith()}}
+	l := &mailBench{done: make(chan struct{}, 1), fakeView: viewWith()}
 	start := func(nc *nats.Conn, pid PID, box bool) *Node {
 		return startNode(b, nc, pid, nil, func(c *transportConfig) {
 			c.mailbox = Mailbox{On: box, InFlight: window}

@@ -111,7 +111,7 @@ func randomData(rng *rand.Rand) []byte {
 }
 
 func newRandomMessage(rng *rand.Rand) *randomMessage {
-	m := &randomMessage{Message: fabric.Message{Type: randomType(rng), Data: randomData(rng)}}
+	m := &randomMessage{Type: randomType(rng), Data: randomData(rng)}
 	if rng.IntN(5) == 0 {
 		m.ID = minChosenID + rng.Uint64N(math.MaxUint64-minChosenID)
 	}

@@ -18,7 +18,7 @@ import (
 func abandonLocks(t *testing.T, p process, n int) {
 	bucket := inside.Host(p.node).Session.Bucket()
 	for i := range n {
-		holder := lockrecord.Entry{Owner: lockrecord.Owner{PID: fmt.Sprint("gone-", i), Inc: 1}, ID: 1, Limit: 1, Slot: 1}
+		holder := lockrecord.Entry{PID: fmt.Sprint("gone-", i), Inc: 1, ID: 1, Limit: 1, Slot: 1}
 		record := lockrecord.Record{Key: lockrecord.Key(holder.PID), Entries: []lockrecord.Entry{holder}}
 		natstest.Must(bucket.Put(t.Context(), kv.Write{Key: record.Key, Value: record.Encode()}))(t)
 	}

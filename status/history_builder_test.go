@@ -42,7 +42,7 @@ func TestMissedTerms(t *testing.T) {
 			for i, r := range tt.recorded {
 				value := natstest.Must(json.Marshal(r))(t)
 				stored := time.Unix(1e9+int64(10*i), 0)
-				b.apply(kv.Past{Entry: kv.Entry{Key: r.Key, Rev: uint64(10 + i), Value: value, Stored: stored}})
+				b.apply(kv.Past{Key: r.Key, Rev: uint64(10 + i), Value: value, Stored: stored})
 			}
 
 			var got []string

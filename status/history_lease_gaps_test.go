@@ -39,7 +39,7 @@ func TestMissedRecords(t *testing.T) {
 				data, _ := json.Marshal(records[name])
 				var record struct{ Key string }
 				json.Unmarshal(data, &record)
-				b.apply(kv.Past{Entry: kv.Entry{Key: record.Key, Rev: uint64(10 + i), Value: data, Stored: stored}})
+				b.apply(kv.Past{Key: record.Key, Rev: uint64(10 + i), Value: data, Stored: stored})
 				stored = second(52)
 			}
 			var story []string
@@ -60,7 +60,7 @@ func TestMissedEnd(t *testing.T) {
 		`{"key":"v.members","epoch":1,"token":1,"pid":"a","members":[{"pid":"a","inc":7,"host":"h"}]}`,
 		`{"key":"v.members","epoch":2,"token":2,"pid":"a","members":[{"pid":"a","inc":9,"host":"h"}],"gone":[{"pid":"a","inc":7,"failed":true,"epoch":2}]}`,
 	} {
-		b.apply(kv.Past{Entry: kv.Entry{Key: "v.members", Rev: uint64(10 + i), Value: []byte(view)}})
+		b.apply(kv.Past{Key: "v.members", Rev: uint64(10 + i), Value: []byte(view)})
 	}
 	var got []string
 	for _, e := range b.events {

@@ -210,7 +210,7 @@ func (a *agingTest) checkDistantLocks() {
 // Released locks have come back, as after a crash of the server, and only a short command runs.
 func (a *agingTest) checkRevivedLocks() {
 	ctx := a.t.Context()
-	holder := lockrecord.Entry{Owner: lockrecord.Owner{PID: string(a.member.PID()), Inc: a.member.Incarnation()}, ID: 1, Limit: 1, Slot: 1}
+	holder := lockrecord.Entry{PID: string(a.member.PID()), Inc: a.member.Incarnation(), ID: 1, Limit: 1, Slot: 1}
 	natstest.Check(a.t, a.member.Leave(ctx))
 	node := a.join(fabric.Config{Conn: a.server.Connect(), Guest: true})
 	for i := range 1100 {

@@ -291,7 +291,7 @@ func callMethodsWithoutParameters(t *testing.T, object any) {
 			continue
 		}
 		for _, result := range bound.Call(nil) {
-			if err, ok := result.Interface().(error); ok && !errors.Is(err, fabric.ErrClosed) {
+			if err, ok := reflect.TypeAssert[error](result); ok && !errors.Is(err, fabric.ErrClosed) {
 				t.Errorf("%s = %v, want nil or ErrClosed", method.Name, err)
 			}
 		}

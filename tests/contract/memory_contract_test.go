@@ -52,7 +52,7 @@ func TestCallsKeepNoArguments(t *testing.T) {
 					situation.begin(f)
 					synctest.Wait()
 				}
-				c := &memoryCall{memoryFabric: f, loan: loan{illegalStrings: situation.illegalStrings}}
+				c := &memoryCall{memoryFabric: f, illegalStrings: situation.illegalStrings}
 				c.run(row)
 
 				if kept := c.reachable(); len(kept) > 0 {

@@ -9,7 +9,7 @@ import (
 
 func TestDivisionOf(t *testing.T) {
 	member := func(pid, zone string, workers int, given roster.Assignment) *roster.Member {
-		return &roster.Member{PID: pid, Request: roster.Request{Workers: workers, Zone: zone}, Assignment: given}
+		return &roster.Member{PID: pid, Workers: workers, Zone: zone, Assignment: given}
 	}
 	for _, tt := range []struct {
 		name, kind string

@@ -37,7 +37,11 @@ func (r *Roster) coordinate(until context.Context, g *lease.Grant) error {
 			count.Store(&c)
 		})
 	}()
-	defer func() { cancel(); <-failed; failed <- nil }()
+	defer func() {
+		cancel()
+		<-failed //nolint:errcheck // this only waits for Source to return
+		failed <- nil
+	}()
 	if r.cfg.Name == bucketkey.MembersRoster { // one process per fabric deletes orphaned pages and abandoned locks
 		var sweep sync.WaitGroup
 		sweep.Go(func() { r.bucket.Pages().SweepUntil(ctx) })

@@ -331,8 +331,8 @@ func TestMassFailureCountsCurrentMembers(t *testing.T) {
 		for held, limit := range map[int]int{5: 3, 40: 4} {
 			for n := limit; n <= limit+1; n++ {
 				c := &memberTracker{
-					TrackerConfig: TrackerConfig{Session: new(lease.Session), Logger: slog.New(slog.DiscardHandler)},
-					peers:         map[string]*peerState{}, detector: newFailureDetector(),
+					Session: new(lease.Session), Logger: slog.New(slog.DiscardHandler),
+					peers: map[string]*peerState{}, detector: newFailureDetector(),
 				}
 				var ids []incarnation
 				for i := range held + 400 {

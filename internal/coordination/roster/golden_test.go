@@ -21,8 +21,8 @@ func TestGoldenViews(t *testing.T) {
 		{PID: "a", Inc: inc, Host: "h1", Since: since, Meta: map[string]string{"zone": "eu"}, NoInbox: true},
 		{
 			PID: "b", Inc: inc + 1, Since: since,
-			Request:    Request{Workers: 2, Passive: true, Idle: true, Weight: 3, Zone: "eu", Kind: "sticky", Parts: 9, Membership: 5},
-			Assignment: Assignment{Slots: "0-3,7", Revoking: "9", RevokedAt: 12, Away: true, Refused: true, Evicted: true, Probation: true, Strikes: 3},
+			Workers: 2, Passive: true, Idle: true, Weight: 3, Zone: "eu", Kind: "sticky", Parts: 9, Membership: 5,
+			Slots: "0-3,7", Revoking: "9", RevokedAt: 12, Away: true, Refused: true, Evicted: true, Probation: true, Strikes: 3,
 		},
 	}
 	gone := []Departure{{PID: "c", Inc: inc + 2}, {PID: "d", Inc: inc + 3, Failed: true, By: Unheard, Strikes: 2}}

@@ -121,7 +121,7 @@ func FuzzView(f *testing.F) {
 	for _, v := range []View{
 		{Key: key, Epoch: 1, Token: 7, PID: "a", Members: []*Member{{PID: "a", Inc: 7, Host: "h", Since: since, Meta: map[string]string{"k": "v"}}}},
 		{Key: key, Epoch: 2, Token: 9, PID: "b", Gone: []Departure{{PID: "a", Inc: 7, Failed: true}}},
-		{Key: key, Epoch: 3, Members: []*Member{{PID: "2", Request: Request{Workers: 2, Membership: 1}, Assignment: Assignment{Slots: "0-1"}}, {PID: "10"}}},
+		{Key: key, Epoch: 3, Members: []*Member{{PID: "2", Workers: 2, Membership: 1, Slots: "0-1"}, {PID: "10"}}},
 	} {
 		data := natstest.Must(json.Marshal(v))(f)
 		f.Add(key, data)

@@ -14,10 +14,10 @@ var announcements = []announcement{
 	beaconOf(7, 1795220590763, "a", map[string]uint64{"b": 1 << 50}),
 	{Epoch: 1, Token: 5, PID: "a", Kind: "sticky", Units: 12, Set: []*Member{
 		{PID: "a", Inc: 5, Host: "h", Since: time.Unix(1, 2).UTC(), Meta: map[string]string{"zone": "1", "": "x"}},
-		{PID: "10", Inc: 1 << 60, Since: time.Unix(0, 0).UTC(), Request: Request{Workers: 65536, Passive: true}},
+		{PID: "10", Inc: 1 << 60, Since: time.Unix(0, 0).UTC(), Workers: 65536, Passive: true},
 		{PID: "next", Inc: 1, Since: time.Unix(0, 0).UTC(), NoInbox: true, Level: 2},
 		{PID: "last", Inc: 1, Since: time.Unix(0, 0).UTC(), OwnOnly: true, Level: 64},
-		{PID: "z", Inc: 1, Since: time.Unix(0, 0).UTC(), Request: Request{Workers: 2, Idle: true, Weight: 3, Zone: "eu", Kind: "sticky", Parts: 9, Membership: 1 << 62}, Assignment: Assignment{Slots: "0-3,7", Revoking: "9", RevokedAt: 12, Away: true, Refused: true, Evicted: true, Strikes: 300, Probation: true}},
+		{PID: "z", Inc: 1, Since: time.Unix(0, 0).UTC(), Workers: 2, Idle: true, Weight: 3, Zone: "eu", Kind: "sticky", Parts: 9, Membership: 1 << 62, Slots: "0-3,7", Revoking: "9", RevokedAt: 12, Away: true, Refused: true, Evicted: true, Strikes: 300, Probation: true},
 	}},
 	{Epoch: 9, Prev: 8, After: 5, Token: 6, PID: "b", Gone: []Departure{{"a", 5, true, 0, 4}, {"c", 6, false, 0, 0}, {"d", 7, true, Unheard, 0}}},
 }

@@ -42,7 +42,7 @@ type History struct {
 
 // add appends events, and drops the oldest ones that exceed the age or count limit.
 func (h History) add(events ...status.Event) History {
-	all := append(h.Events[:len(h.Events):len(h.Events)], events...)
+	all := append(slices.Clip(h.Events), events...)
 	for i := len(h.Events); i < len(all); i++ {
 		all[i].Group = nil // groups are large, and At returns them on demand
 	}
@@ -191,7 +191,7 @@ func (w *Watcher) recordLocally(before, now *status.Fabric) {
 				return h, false
 			}
 		}
-		h.snapshots = append(h.snapshots[:len(h.snapshots):len(h.snapshots)], now)
+		h.snapshots = append(slices.Clip(h.snapshots), now)
 		for total := 0; ; total = 0 {
 			for _, f := range h.snapshots {
 				total += len(f.Members) + len(f.Elections) + len(f.Groups) + 10

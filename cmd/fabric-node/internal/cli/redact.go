@@ -3,6 +3,7 @@ package cli
 import (
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/natsfabric/natsfabric/internal/nats/address"
@@ -27,7 +28,7 @@ func (a *App) AddSecrets(list string) {
 	for one := range strings.SplitSeq(list, ",") {
 		if u, err := url.Parse(one); err == nil && u.User != nil {
 			if p, has := u.User.Password(); has {
-				found = append(found[:len(found):len(found)], p)
+				found = append(slices.Clip(found), p)
 			}
 		}
 	}

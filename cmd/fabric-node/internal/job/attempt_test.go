@@ -27,7 +27,7 @@ func TestLeaseOfAJob(t *testing.T) {
 }
 
 func TestLabelMustBeUTF8(t *testing.T) {
-	s := &supervisor{app: &cli.App{}, flags: flags{label: "caf\xe9"}, name: "x", argv: []string{os.Args[0]}}
+	s := &supervisor{app: &cli.App{}, label: "caf\xe9", name: "x", argv: []string{os.Args[0]}}
 	s.useJobDefaults(time.Hour)
 	if err := s.checkFlags(pflag.NewFlagSet("lead", pflag.ContinueOnError)); exit.Code(err) != exit.Usage || !strings.Contains(err.Error(), "UTF-8") {
 		t.Errorf("check = %v, want exit code 2 because of the label", err)

@@ -14,8 +14,7 @@ func TestSavedCommandOfAnotherSpellingIsNotRun(t *testing.T) {
 	testenv.SetHome(t)
 	a := new(cli.App)
 	job := election.Job{Runs: []election.Run{{Command: "nightly"}}}
-	s := supervisor{app: a, name: "Backup", argv: []string{"true"}}
-	s.label = "nightly"
+	s := supervisor{app: a, name: "Backup", argv: []string{"true"}, label: "nightly"}
 	s.saveCommand()
 	natstest.Must(loadSavedCommand(a, "Backup", job))(t)
 

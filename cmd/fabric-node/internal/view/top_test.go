@@ -15,7 +15,7 @@ import (
 func topScreen(t *testing.T, f *status.Fabric) string {
 	t.Helper()
 	f.Cluster, f.Env, f.Time = "shop", "production", time.Now()
-	top := &Top{Width: 80, Height: 24, WatchUpdate: WatchUpdate{Current: statuswatch.Snapshot{Fabric: f}}}
+	top := &Top{Width: 80, Height: 24, Current: statuswatch.Snapshot{Fabric: f}}
 	return text.StripEscape(strings.Join(top.Lines(), "\n"))
 }
 

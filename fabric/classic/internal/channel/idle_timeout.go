@@ -15,7 +15,7 @@ import (
 func (s *Server[E]) awaitSilence(ctx context.Context, heard <-chan bool) {
 	changed := make(chan struct{}, 1) // one is enough, because the reader looks at the newest view
 	s.wg.Go(func() {
-		for range s.node.Changes(ctx) {
+		for range s.node.Changes(ctx) { //nolint:errcheck // an error ends the sequence
 			select {
 			case changed <- struct{}{}:
 			default:

@@ -11,7 +11,7 @@ func TestOutputCursorIsOutdated(t *testing.T) {
 		return Cursor{Seq: 10, Output: output.Fingerprint(), OutputGeneration: generation}
 	}
 	inOutput := func(seq, generation uint64) OutputCursor {
-		return OutputCursor{Cursor: Cursor{Seq: seq, OutputGeneration: generation}, Fabric: "c/e"}
+		return OutputCursor{Seq: seq, OutputGeneration: generation, Fabric: "c/e"}
 	}
 	recreated := inBucket(other, 1)
 	recreated.Created = time.Unix(1, 0)
@@ -30,9 +30,9 @@ func TestOutputCursorIsOutdated(t *testing.T) {
 		{"the group was reset under another output", inBucket(other, 1), inOutput(20, 0), true},
 		{"an owner has returned, and only saved", inBucket(ours, 2), inOutput(5, 0), true},
 		{"an owner has returned, and only committed", inBucket(other, 1), inOutput(20, 2), false},
-		{"a cursor without a generation is behind", inBucket(other, 1), OutputCursor{Cursor: Cursor{Seq: 5}}, true},
-		{"a cursor without a generation is ahead", inBucket(ours, 2), OutputCursor{Cursor: Cursor{Seq: 20}}, false},
-		{"a cursor without a generation is of an earlier stream", recreated, OutputCursor{Cursor: Cursor{Seq: 20}}, true},
+		{"a cursor without a generation is behind", inBucket(other, 1), OutputCursor{Seq: 5}, true},
+		{"a cursor without a generation is ahead", inBucket(ours, 2), OutputCursor{Seq: 20}, false},
+		{"a cursor without a generation is of an earlier stream", recreated, OutputCursor{Seq: 20}, true},
 	} {
 		if got := tt.inOutput.IsOutdated(tt.inBucket, tt.inBucket.GenerationFor(ours)); got != tt.want {
 			t.Errorf("%s: IsOutdated = %t, want %t", tt.name, got, tt.want)

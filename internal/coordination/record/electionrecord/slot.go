@@ -71,10 +71,10 @@ func ParseLimitCallerPID(pid string) (name string, ok bool) {
 
 // splitNumber returns the name before the last sep in text, and the number after it.
 func splitNumber(text, sep string) (name string, number int, ok bool) {
-	i := strings.LastIndex(text, sep)
-	if i < 0 {
+	before, after, ok := strings.CutLast(text, sep)
+	if !ok {
 		return "", 0, false
 	}
-	number, err := strconv.Atoi(text[i+len(sep):])
-	return text[:i], number, err == nil && number >= 1 && number <= MaxSlots && names.Check("election", text[:i]) == nil
+	number, err := strconv.Atoi(after)
+	return before, number, err == nil && number >= 1 && number <= MaxSlots && names.Check("election", before) == nil
 }

@@ -14,7 +14,7 @@ func TestGolden(t *testing.T) {
 	g := natstest.OpenGolden(t, "level5/member_record.txt")
 	want := Record{
 		Key: Key("g1", "a"), PID: "a", Inc: 1 << 50, Acked: 7, RejoinMS: 30000, Gone: true, Since: time.Date(2026, 12, 21, 10, 30, 0, 123456789, time.UTC),
-		Request: Request{Workers: 2, Passive: true, Idle: true, Weight: 3, Zone: "eu", Kind: "sticky", Parts: 9, Membership: 5},
+		Workers: 2, Passive: true, Idle: true, Weight: 3, Zone: "eu", Kind: "sticky", Parts: 9, Membership: 5,
 	}
 	stored := g.JSON("member", natstest.Must(json.Marshal(want))(t))
 	if got, ok := Parse(kv.Entry{Key: want.Key, Value: stored}); !ok || got != want {

@@ -15,9 +15,9 @@ import (
 
 func TestGolden(t *testing.T) {
 	want := New("a", 1017, "h1", []work.Overdue{
-		{ID: work.ID{Kind: work.Election, Name: "billing"}, Hung: true},
-		{ID: work.ID{Kind: work.Group, Name: "carts", Callback: "OnAssign"}},
-		{ID: work.ID{Kind: work.Lock, Name: "order/7"}},
+		{Kind: work.Election, Name: "billing", Hung: true},
+		{Kind: work.Group, Name: "carts", Callback: "OnAssign"},
+		{Kind: work.Lock, Name: "order/7"},
 	})
 	stored := natstest.OpenGolden(t, "level6/overdue.txt").JSON("overdue", natstest.Must(json.Marshal(want))(t))
 
@@ -30,7 +30,7 @@ func TestGolden(t *testing.T) {
 }
 
 func TestRecordFitsSmallestPayload(t *testing.T) {
-	longest := work.Overdue{ID: work.ID{Kind: work.Lock, Name: strings.Repeat("\x00", 512)}}
+	longest := work.Overdue{Kind: work.Lock, Name: strings.Repeat("\x00", 512)}
 	r := New("a", 1, "h1", slices.Repeat([]work.Overdue{longest}, 100))
 	if got := len(natstest.Must(json.Marshal(r))(t)); got > 15<<10 {
 		t.Errorf("the record has %d bytes, want at most 15 KiB", got)
