@@ -1,4 +1,4 @@
-package election
+package lossless
 
 import (
 	"encoding/json"
@@ -41,7 +41,7 @@ type protoMessage struct {
 
 func (*protoMessage) ProtoReflect() {}
 
-func TestEncodeLossless(t *testing.T) {
+func TestEncode(t *testing.T) {
 	type rows struct{ Rows int }
 	type stamped struct {
 		time.Time
@@ -76,14 +76,43 @@ func TestEncodeLossless(t *testing.T) {
 		"text that is not UTF-8":           {[]string{"\xe4"}, false},
 		"a key that is not UTF-8":          {map[string]int{"\xe4": 1}, false},
 		"a loss under a time":              {map[time.Time]any{now: 1}, false},
-		"an error":                         {struct{ Err error }{ErrStep}, false},
+		"an error":                         {struct{ Err error }{net.ErrClosed}, false},
 		"a channel":                        {make(chan int), false},
 		"a field that may be lost": {struct {
 			Cache []int `json:"-"`
 		}{[]int{1}}, true},
 	} {
-		if _, err := encodeLossless(tt.value, reflect.TypeOf(tt.value)); (err == nil) != tt.kept {
-			t.Errorf("%s: encodeLossless(%#v) = %v, want it kept: %t", name, tt.value, err, tt.kept)
+		if _, err := Encode(tt.value, reflect.TypeOf(tt.value)); (err == nil) != tt.kept {
+			t.Errorf("%s: Encode(%#v) = %v, want it kept: %t", name, tt.value, err, tt.kept)
+		}
+	}
+}
+
+func TestCheckType(t *testing.T) {
+	type rows struct{ Rows int }
+	type tree struct{ Children []*tree }
+
+	for name, tt := range map[string]struct {
+		value any
+		kept  bool
+	}{
+		"a type that contains itself":    {tree{}, true},
+		"a time":                         {struct{ At time.Time }{}, true},
+		"a pointer's marshaler":          {[]pointerPrice{}, true},
+		"a protocol buffer":              {&protoMessage{}, true},
+		"an embedded type, not exported": {struct{ rows }{}, true},
+		"a field that is not exported":   {struct{ cents int }{}, false},
+		"the same inside a map":          {map[string][]*struct{ cents int }{}, false},
+		"the same beside a marshaler": {struct {
+			time.Time
+			cents int
+		}{}, false},
+		"a field that may be lost": {struct {
+			cache []int `json:"-"`
+		}{}, true},
+	} {
+		if err := CheckType(reflect.TypeOf(tt.value)); (err == nil) != tt.kept {
+			t.Errorf("%s: CheckType(%T) = %v, want it kept: %t", name, tt.value, err, tt.kept)
 		}
 	}
 }
