@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"reflect"
+	"strings"
 	"testing"
 
+	opaquepb "google.golang.org/protobuf/cmd/protoc-gen-go/testdata/nameclash/test_name_clash_opaque"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/dynamicpb"
+	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
@@ -128,4 +131,36 @@ func FuzzServe(f *testing.F) {
 			t.Errorf("%x: %v, and %+v became %+v", data, err, before, after)
 		}
 	})
+}
+
+// The message is generated code. It has exported fields too, which say only which values are set.
+func TestOpaqueMessageNeedsThisCodec(t *testing.T) {
+	m := opaquepb.M1_builder{Foo: new(int32(7))}.Build()
+	type envelope struct{ Body *opaquepb.M1 }
+	for _, codec := range []typed.Codec{typed.JSON{}, typed.Gob{}} {
+		for _, v := range []any{m, &[]*opaquepb.M1{m}, &envelope{m}, &struct{ *opaquepb.M1 }{m}} {
+			if _, err := codec.Marshal(v); err == nil || !strings.Contains(err.Error(), "typed/protobuf") {
+				t.Errorf("%T.Marshal of %T = %v, want an error that names typed/protobuf", codec, v, err)
+			}
+		}
+	}
+
+	var got *opaquepb.M1
+	x := typed.NewMux(typed.Config{Codecs: []typed.Codec{protobuf.Codec{}}})
+	natstest.Check(t, typed.Handle(x, func(_ context.Context, m *typed.Message[*opaquepb.M1]) error {
+		got = m.Value
+		return nil
+	}))
+	natstest.Check(t, protobuf.Send(t.Context(), &loopbackSender{mux: x}, "b", m))
+	if got.GetFoo() != 7 {
+		t.Errorf("got %v, want %v", got, m)
+	}
+}
+
+func TestJSONAcceptsMessagesThatHideNothing(t *testing.T) {
+	for want, m := range map[string]proto.Message{`{}`: &emptypb.Empty{}, `{"value":7}`: wrapperspb.Int32(7)} {
+		if got, err := (typed.JSON{}).Marshal(m); err != nil || string(got) != want {
+			t.Errorf("Marshal of %T = %s, %v, want %s", m, got, err, want)
+		}
+	}
 }
