@@ -71,12 +71,12 @@ func New(node *fabric.Node, cfg Config) (*Election, error) {
 // faultThrottleOf returns the throttle that all elections of a node share, because one outage makes
 // all of them fail.
 func faultThrottleOf(node *fabric.Node) *faultlog.Throttle {
-	shared, _ := inside.Host(node).Session.Shared("election fault log", func() (any, error) {
+	shared, _ := inside.Host(node).Session.Shared("election fault log", func() (*faultlog.Throttle, error) {
 		throttle := new(faultlog.Throttle)
 		context.AfterFunc(node.Context(), throttle.Flush)
 		return throttle, nil
 	})
-	return shared.(*faultlog.Throttle)
+	return shared
 }
 
 // Campaign waits until this node leads and returns its term. It is low-level: the caller must call

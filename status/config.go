@@ -95,9 +95,8 @@ func (c Config) newReader() (*reader, error) {
 	})
 	r.records = newRecordCache(r.bucket)
 	if c.Node != nil {
-		keep := func() (any, error) { return r.records, nil }
-		shared, _ := inside.Host(c.Node).Session.Shared("status", keep) // only keep could fail
-		r.records = shared.(*recordCache)
+		keep := func() (*recordCache, error) { return r.records, nil }
+		r.records, _ = inside.Host(c.Node).Session.Shared("status", keep) // only keep could fail
 		r.bucket = r.records.bucket
 	}
 	r.mailStore = mail.New(r.control.NC, mail.Config{

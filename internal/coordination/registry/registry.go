@@ -46,12 +46,12 @@ func (r *Registry) Reserve(name string) (release func(), ok bool) {
 }
 
 // Shared returns the value that is registered under name. If there is none, it calls create and registers the
-// result. create must not use the Registry.
-func (r *Registry) Shared(name string, create func() (any, error)) (any, error) {
+// result. create must not use the Registry. All callers of one name must use the same type.
+func (r *Registry) Shared[T any](name string, create func() (T, error)) (T, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if v, ok := r.shared[name]; ok {
-		return v, nil
+		return v.(T), nil
 	}
 	v, err := create()
 	if err != nil {

@@ -194,6 +194,6 @@ func (r *Roster) localRosters() *sync.Map {
 	if r.cfg.Session == nil { // a passive node, which never coordinates
 		return new(sync.Map)
 	}
-	rosters, _ := r.cfg.Session.Shared("rosters "+r.cfg.Name, func() (any, error) { return new(sync.Map), nil })
-	return rosters.(*sync.Map)
+	rosters, _ := r.cfg.Session.Shared("rosters "+r.cfg.Name, func() (*sync.Map, error) { return new(sync.Map), nil })
+	return rosters
 }

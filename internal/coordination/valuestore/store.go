@@ -35,10 +35,9 @@ type Store struct {
 
 // New returns the store of a set. It does no I/O.
 func New(session *lease.Session, name string) *Store {
-	shared, _ := session.Shared("values", func() (any, error) { // the function does not fail
+	node, _ := session.Shared("values", func() (*nodeState, error) { // the function does not fail
 		return &nodeState{values: kv.NewValueStore(session.Bucket()), growth: make(chan struct{}, 1)}, nil
 	})
-	node := shared.(*nodeState)
 	state, _ := session.State()
 
 	s := &Store{Name: name, Bucket: session.Bucket(), Values: node.values, Passive: errors.Is(state.Err, lease.ErrPassive)}

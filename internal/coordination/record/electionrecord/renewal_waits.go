@@ -25,10 +25,10 @@ type renewalWait struct {
 }
 
 func renewalWaitsOf(session *lease.Session) *renewalWaits {
-	waits, _ := session.Shared("electionrecord.renewalWaits", func() (any, error) { // cannot fail
+	waits, _ := session.Shared("electionrecord.renewalWaits", func() (*renewalWaits, error) { // cannot fail
 		return &renewalWaits{byRecoveryTime: map[time.Duration]renewalWait{}}, nil
 	})
-	return waits.(*renewalWaits)
+	return waits
 }
 
 // remaining returns how long to wait for a follower that has just been found without a lease. That
