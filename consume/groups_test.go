@@ -170,3 +170,29 @@ func TestDeleteGroupRemovesTheProgressOfFormerOutputs(t *testing.T) {
 		}
 	})
 }
+
+// Nobody can purge a sealed stream, so the cursors there must not keep the group alive.
+func TestDeleteGroupBesideASealedOutput(t *testing.T) {
+	natstest.Long(t)
+	for name, later := range map[string][]Config{"its former output": {{}}, "its last output": nil} {
+		t.Run(name, func(t *testing.T) {
+			onOneAndThreeServers(t, func(t *testing.T, d *deployment) {
+				d.send("ada")
+				d.runBriefly("a", Config{Output: d.output()}, billData)
+				for _, cfg := range later {
+					d.runBriefly("b", cfg, ignoreMessage)
+				}
+				sealed := natstest.Stream(t, d.js, "BILLS").CachedInfo().Config
+				sealed.Sealed = true
+				natstest.Must(d.js.UpdateStream(t.Context(), sealed))(t)
+				operator := d.process("operator").node
+
+				natstest.Check(t, DeleteGroup(natstest.Within(t, time.Minute), operator, Config{Group: "g"}))
+
+				if _, err := ReadGroup(t.Context(), operator, "g"); !errors.Is(err, ErrNoGroup) {
+					t.Errorf("ReadGroup = %v, want ErrNoGroup", err)
+				}
+			})
+		})
+	}
+}
