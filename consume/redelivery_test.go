@@ -188,7 +188,7 @@ func TestHangingRedeliveryIsStuck(t *testing.T) {
 				report, _ := w.reporter.buildReport()
 				var reported []Stuck
 				for _, k := range report.Stuck {
-					reported = append(reported, Stuck(k))
+					reported = append(reported, publicStuck(k))
 				}
 				for source, got := range map[string][]Stuck{"the report": reported, "ReadLag": natstest.Must(ReadLag(ctx, w.node, g))(t).Stuck} {
 					for i := range got {

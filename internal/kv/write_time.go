@@ -34,12 +34,16 @@ func (b *Bucket) noteServerTime(server, sent time.Time) {
 
 // Age estimates how long ago e, which comes from a read, was stored. It does no I/O. The estimate compares clocks, so
 // use it only to decide when to check something.
-func (b *Bucket) Age(e Entry) time.Duration {
-	now := time.Now()
+func (b *Bucket) Age(e Entry) time.Duration { return max(b.ServerNow().Sub(e.Stored), 0) }
+
+// ServerNow estimates the time on the server's clock, without I/O. Without an estimate, it returns
+// the time of this host. Nothing that must be exclusive may depend on the result.
+func (b *Bucket) ServerNow() time.Time {
+	now := time.Now().UTC()
 	if offset := b.clockOffset.Load(); offset != nil {
-		now = now.Add(*offset)
+		return now.Add(*offset)
 	}
-	return max(now.Sub(e.Stored), 0)
+	return now
 }
 
 // stampTime adds headerTime to the write of a record from which the history derives events.

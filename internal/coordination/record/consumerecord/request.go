@@ -19,6 +19,8 @@ type Request struct {
 	Attempts int       `json:"begun,omitempty"` // attempts that have started, except those that a graceful stop has canceled
 	// Partition is set only for a partitioned stream, where it does not follow from the key.
 	Partition int `json:"partition,omitempty"`
+	// PostponedUntil is set, on the server's clock, if the handler has postponed the redelivery.
+	PostponedUntil time.Time `json:"postponed_until,omitzero"`
 }
 
 // ExactKey returns the key of the message, even if that is not valid UTF-8.
