@@ -218,7 +218,6 @@ func (r *Roster) loadBaseView(ctx context.Context, g *lease.Grant) (*View, uint6
 				err = errSuperseded
 			}
 			if err == nil {
-				v.unknownFields = kv.UnknownFieldsOf(e.Value, *v)
 				v.rewrite = deposed != "" && v.Token < token // a deposed coordinator may be alive, and only a view with this token stops its writes
 			}
 			if known := r.view.Get(); err == nil && v.olderThan(known) {
@@ -261,7 +260,6 @@ func (r *Roster) writeView(ctx context.Context, g *lease.Grant, base *View, rev 
 		if !g.Valid() {
 			return nil, 0, lease.ErrLost
 		}
-		value = v.unknownFields.Add(value)
 		stopBeacons := r.keepAnnouncing(ctx, base.beacon(r.cfg.Session.PID(), c.Suspects))
 		got, err := r.bucket.Settle(ctx, r.key, rev, value, 0)
 		stopBeacons()

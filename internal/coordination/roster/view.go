@@ -3,6 +3,7 @@ package roster
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
 	"maps"
 	"slices"
@@ -108,6 +109,8 @@ type View struct {
 	// Packed holds the members and departures in the stored form, and is nil otherwise: see view_record.go.
 	Packed []byte `json:"packed,omitempty"`
 	Nonce  string `json:"nonce"`
+	// Unknown has the fields that a later release has added, which the next view must preserve.
+	Unknown jsontext.Value `json:",embed"`
 	// Suspects are the members that the last announcement of the coordinator named as suspected, with their
 	// incarnations. They are not part of the snapshot.
 	Suspects map[string]uint64 `json:"-"`
@@ -119,8 +122,6 @@ type View struct {
 	// sorted is true if the members are in the order of their PIDs, and numericPIDs if all those are
 	// numbers.
 	sorted, numericPIDs bool
-	// unknownFields has fields of the view that a later level has added.
-	unknownFields kv.UnknownFields
 	// lastStep is the step that has led to this view, if this node has written the view.
 	lastStep announcement
 	// massDeparture has all departures of the last step that had too many for Gone, if this node
@@ -275,7 +276,7 @@ func (v *View) diff(members []*Member, ended func(*Member) Departure) (set []*Me
 
 // apply returns the view to which the step leads.
 func (v *View) apply(a announcement) *View {
-	n := &View{Key: v.Key, Epoch: a.Epoch, Token: a.Token, PID: a.PID, Kind: a.Kind, Units: a.Units, Suspects: a.Suspects, unknownFields: v.unknownFields}
+	n := &View{Key: v.Key, Epoch: a.Epoch, Token: a.Token, PID: a.PID, Kind: a.Kind, Units: a.Units, Suspects: a.Suspects, Unknown: v.Unknown}
 	gone := make(map[string]bool, len(a.Gone))
 	for _, d := range a.Gone {
 		gone[d.PID] = true
