@@ -48,8 +48,15 @@ of a pipe never reads that event. If the write fails, the message stays in the m
   fabric-node run --embedded --store /var/lib/fabric   # with a server of its own`,
 		Args: cli.Exactly(0, 0, "[-n WORKERS] [--elect NAME]... [--meta KEY=VALUE]..."),
 	}
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
+		if cmd.Flags().Changed("group") && !cmd.Flags().Changed("workers") {
+			return exit.Usagef("run joins the group of --group (-p) only with workers: add -n 1, or leave it out")
+		}
+		return nil
+	}
 	cmd.RunE = a.Follows(func(ctx context.Context, _ []string) error { return runMember(ctx, a, &f, cmd.Flags()) })
 	fs := cmd.Flags()
+	a.Opts.BindGroup(fs)
 	a.Opts.BindBucket(fs)
 	fs.IntVarP(&f.workers, "workers", "n", 0, "join the balance group -p with `N` workers (default 0: do not join)")
 	fs.StringArrayVar(&f.elect, "elect", nil, "run for leader in the election `NAME` (repeatable)")
