@@ -21,8 +21,9 @@ import (
 // The markers of deleted names stay, and a request for each would make monitoring time out. A
 // batched direct get would need allow_direct, which lets any replica serve all reads.
 type BulkReader struct {
-	b       *Bucket
-	retryAt atomic.Pointer[time.Time] // no bulk read is tried before then; nil if none has failed
+	b          *Bucket
+	labelsOnly bool                      // see NewLabelCache
+	retryAt    atomic.Pointer[time.Time] // no bulk read is tried before then; nil if none has failed
 }
 
 // Bulk returns the bucket's reader for observers.
@@ -148,7 +149,7 @@ func (r *BulkReader) read(ctx context.Context, pattern string, first, last uint6
 		reached = e.Rev
 		switch line := h.Get(headerPages); {
 		case bucketkey.IsPage(e.Key):
-		case line != "" && e.Value != nil && !e.Foreign:
+		case line != "" && e.Value != nil && !e.Foreign && !r.labelsOnly:
 			heads[e.Key] = pagedHead{e, line}
 		default:
 			delete(heads, e.Key)

@@ -35,10 +35,11 @@ const (
 // A bulkConsumer is a temporary pull consumer of the records that match a pattern. Each record
 // arrives in a message of its own, so no reply exceeds max_payload.
 type bulkConsumer struct {
-	b       *Bucket
-	pattern string
-	inbox   *nats.Subscription
-	visit   func(Entry, nats.Header)
+	b          *Bucket
+	pattern    string
+	labelsOnly bool // the server leaves out the values
+	inbox      *nats.Subscription
+	visit      func(Entry, nats.Header)
 
 	name      string
 	maxBatch  int    // of one pull
@@ -57,7 +58,7 @@ func (r *BulkReader) consume(ctx context.Context, pattern string, first, last ui
 	}
 	defer inbox.Unsubscribe()
 
-	c := bulkConsumer{b: r.b, pattern: pattern, inbox: inbox, visit: visit, rev: max(first, 1) - 1}
+	c := bulkConsumer{b: r.b, pattern: pattern, labelsOnly: r.labelsOnly, inbox: inbox, visit: visit, rev: max(first, 1) - 1}
 	if err := c.create(ctx); err != nil {
 		return err
 	}
@@ -90,6 +91,7 @@ func (c *bulkConsumer) create(ctx context.Context) error {
 			FilterSubject:     c.b.subjectOf(c.pattern),
 			DeliverPolicy:     jetstream.DeliverByStartSequencePolicy,
 			OptStartSeq:       c.rev + 1,
+			HeadersOnly:       c.labelsOnly,
 			AckPolicy:         jetstream.AckNonePolicy,
 			InactiveThreshold: bulkConsumerTTL,
 			MemoryStorage:     true,

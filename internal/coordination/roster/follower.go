@@ -211,7 +211,7 @@ func (r *Roster) advanceToStoredView(ctx context.Context, want *View) error {
 		if err != nil && !errors.Is(err, kv.ErrNoBucket) {
 			return err // after a timeout too, follow retries, and begins with the head again
 		}
-		if stored, ok := parseViewHead(head); ok && stored.Key == r.key && !have.olderThan(stored) {
+		if stored, ok := parseViewHead(head.Value); ok && stored.Key == r.key && !have.olderThan(stored) {
 			return nil
 		}
 	}

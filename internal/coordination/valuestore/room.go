@@ -175,7 +175,7 @@ func (m *Room) storeFreed(ctx context.Context, old kv.Entry, next *valuerecord.F
 	turn := valuerecord.Record{Key: bucketkey.ValueSweep(m.store.Name), PID: m.session.PID()}
 	_, err := m.store.Bucket.Put(ctx, kv.Write{Key: turn.Key, Value: turn.Encode(), TTL: expiryTimeout})
 	if err == nil {
-		_, err = m.store.Values.Replace(ctx, old, next.Encode())
+		_, err = m.store.Values.Replace(ctx, old, next.Encode(), "")
 	} else if errors.Is(err, kv.ErrRefused) {
 		m.freeing.Store(true)
 		m.session.Go(func(ctx context.Context) { m.expire(ctx, nil) })

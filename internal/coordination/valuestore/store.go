@@ -103,10 +103,10 @@ func (s *Store) ReadCurrent(ctx context.Context, findKeys func(context.Context) 
 func (s *Store) ReadFreed(ctx context.Context) (*valuerecord.Freed, error) {
 	key := bucketkey.FreedValues(s.Name)
 	head, err := s.Bucket.GetHead(ctx, key)
-	if err != nil || head == nil {
+	if err != nil || head.Value == nil {
 		return &valuerecord.Freed{}, err
 	}
-	if last := s.lastFreed.Load(); last != nil && len(head) > 0 && bytes.HasPrefix(last.stored, head) {
+	if last := s.lastFreed.Load(); last != nil && len(head.Value) > 0 && bytes.HasPrefix(last.stored, head.Value) {
 		return last.record, nil
 	}
 
