@@ -1,10 +1,6 @@
 package values
 
-import (
-	"errors"
-
-	"github.com/natsfabric/natsfabric/internal/coordination/valuestore"
-)
+import "errors"
 
 // Errors that callers branch on with errors.Is.
 var (
@@ -18,8 +14,11 @@ var (
 	// ErrStale means that [Set.Cached] cannot know whether its result is current.
 	ErrStale = errors.New("values: the copy may be out of date; check the connection to NATS")
 	// ErrFull means that a write needs more room than values may take. It was not applied.
-	ErrFull = valuestore.ErrFull
+	ErrFull = errors.New("values: no room")
 )
+
+// errFreeing means that a write must be retried when the deleted keys of its set have expired.
+var errFreeing = errors.New("the set is full, and its deleted keys are being freed")
 
 // errChanged means that a key has changed between its read and the confirmation of the leader.
 var errChanged = errors.New("the key has just changed")

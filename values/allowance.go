@@ -1,4 +1,4 @@
-package valuestore
+package values
 
 import (
 	"sync"

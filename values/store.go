@@ -1,7 +1,4 @@
-// Package valuestore manages the part of the bucket that a set of shared values takes. It keeps the
-// set within the limits that protect leases, frees its deleted keys, and hides the records that a
-// crash of the server brings back afterwards. docs/internals/decisions/values.md has the reasons.
-package valuestore
+package values
 
 import (
 	"bytes"
@@ -22,26 +19,27 @@ type nodeState struct {
 	spare  allowance
 }
 
-// A Store is one node's handle on the records of one set. It is safe for concurrent use.
-type Store struct {
-	Name    string
-	Bucket  *kv.Bucket
-	Values  *kv.ValueStore
-	Room    *Room
-	Passive bool // the node may not write
+// A store is one node's handle on the records of one set. It hides the records that a crash of the
+// server brings back after their keys were freed. It is safe for concurrent use.
+type store struct {
+	name    string
+	bucket  *kv.Bucket
+	values  *kv.ValueStore
+	room    *room
+	passive bool // the node may not write
 
-	lastFreed atomic.Pointer[parsedFreed] // nil until ReadFreed has found a record
+	lastFreed atomic.Pointer[parsedFreed] // nil until readFreed has found a record
 }
 
-// New returns the store of a set. It does no I/O.
-func New(session *lease.Session, name string) *Store {
+// newStore returns the store of a set. It does no I/O.
+func newStore(session *lease.Session, name string) *store {
 	node, _ := session.Shared("values", func() (*nodeState, error) { // the function does not fail
 		return &nodeState{values: kv.NewValueStore(session.Bucket()), growth: make(chan struct{}, 1)}, nil
 	})
 	state, _ := session.State()
 
-	s := &Store{Name: name, Bucket: session.Bucket(), Values: node.values, Passive: errors.Is(state.Err, lease.ErrPassive)}
-	s.Room = &Room{store: s, session: session, growth: node.growth, spare: &node.spare}
+	s := &store{name: name, bucket: session.Bucket(), values: node.values, passive: errors.Is(state.Err, lease.ErrPassive)}
+	s.room = &room{store: s, session: session, growth: node.growth, spare: &node.spare}
 	return s
 }
 
@@ -50,23 +48,17 @@ type parsedFreed struct {
 	record *valuerecord.Freed
 }
 
-// Context returns the context that all reads of the set must have.
-func (s *Store) Context(ctx context.Context) context.Context {
+// readContext returns the context that all reads of the set must have.
+func (s *store) readContext(ctx context.Context) context.Context {
 	return kv.WithObsolete(ctx, s.isObsoleteHead)
 }
 
-// A Value is a record that exists, and its revision in the bucket.
-type Value struct {
-	Record valuerecord.Record
-	Rev    uint64
-}
-
-// ReadCurrent makes one attempt to read the keys that findKeys returns, from a server that still
+// readCurrent makes one attempt to read the keys that findKeys returns, from a server that still
 // leads the bucket. It leaves out those that do not exist.
-func (s *Store) ReadCurrent(ctx context.Context, findKeys func(context.Context) ([]string, error)) ([]Value, error) {
-	confirm := s.Values.ConfirmLeader
-	if s.Passive {
-		confirm = s.Values.CheckMajority
+func (s *store) readCurrent(ctx context.Context, findKeys func(context.Context) ([]string, error)) ([]Entry, error) {
+	confirm := s.values.ConfirmLeader
+	if s.passive {
+		confirm = s.values.CheckMajority
 	}
 	if err := confirm(ctx); err != nil {
 		return nil, err
@@ -76,33 +68,33 @@ func (s *Store) ReadCurrent(ctx context.Context, findKeys func(context.Context) 
 	if err != nil {
 		return nil, err
 	}
-	stored, err := s.Bucket.GetAll(ctx, keys)
+	stored, err := s.bucket.GetAll(ctx, keys)
 	if err != nil {
 		return nil, err
 	}
-	freed, err := s.ReadFreed(ctx)
+	freed, err := s.readFreed(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	var found []Value
+	var found []Entry
 	for _, e := range stored {
 		r, err := valuerecord.Parse(e)
 		if err != nil {
 			return nil, err
 		}
 		if r.Exists && !freed.IsObsolete(r) {
-			found = append(found, Value{Record: r, Rev: e.Rev})
+			found = append(found, entryOf(r, e.Rev))
 		}
 	}
 	return found, nil
 }
 
-// ReadFreed reads which records are obsolete. Call it after reading those records, because a record
+// readFreed reads which records are obsolete. Call it after reading those records, because a record
 // can come back only after the result says so. It reads the pages only if the head has changed.
-func (s *Store) ReadFreed(ctx context.Context) (*valuerecord.Freed, error) {
-	key := bucketkey.FreedValues(s.Name)
-	head, err := s.Bucket.GetHead(ctx, key)
+func (s *store) readFreed(ctx context.Context) (*valuerecord.Freed, error) {
+	key := bucketkey.FreedValues(s.name)
+	head, err := s.bucket.GetHead(ctx, key)
 	if err != nil || head.Value == nil {
 		return &valuerecord.Freed{}, err
 	}
@@ -110,7 +102,7 @@ func (s *Store) ReadFreed(ctx context.Context) (*valuerecord.Freed, error) {
 		return last.record, nil
 	}
 
-	e, err := s.Bucket.Get(ctx, key)
+	e, err := s.bucket.Get(ctx, key)
 	if err != nil {
 		return nil, err
 	}
@@ -123,11 +115,11 @@ func (s *Store) ReadFreed(ctx context.Context) (*valuerecord.Freed, error) {
 
 // isObsoleteHead recognizes a long value that a crash has brought back without its pages. Each new
 // process would otherwise wait for them.
-func (s *Store) isObsoleteHead(ctx context.Context, head kv.Entry) bool {
+func (s *store) isObsoleteHead(ctx context.Context, head kv.Entry) bool {
 	r, ok := valuerecord.ParseHead(head)
 	if !ok {
 		return false
 	}
-	freed, err := s.ReadFreed(ctx)
+	freed, err := s.readFreed(ctx)
 	return err == nil && freed.IsObsolete(r)
 }

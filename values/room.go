@@ -1,4 +1,4 @@
-package valuestore
+package values
 
 import (
 	"context"
@@ -10,17 +10,17 @@ import (
 
 	"github.com/nats-io/nuid"
 
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/coordination/lease"
 	"github.com/natsfabric/natsfabric/internal/coordination/record/valuerecord"
-	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 const (
-	// MaxShortValue is the largest value that never needs pages, even with the longest names.
-	MaxShortValue = 1800
+	// maxShortValue is the largest value that never needs pages, even with the longest names.
+	maxShortValue = 1800
 	// markerTTL is the shortest TTL that the server allows, and expiryTimeout is how long it
 	// may take to remove a marker.
 	markerTTL     = time.Second
@@ -30,9 +30,9 @@ const (
 	searchTTL = time.Minute
 )
 
-// A Room keeps the writes of one set within the limits, and frees its deleted keys when it is full.
-type Room struct {
-	store   *Store
+// A room keeps the writes of one set within the limits, and frees its deleted keys when it is full.
+type room struct {
+	store   *store
 	session *lease.Session
 	growth  chan struct{} // that of nodeState
 	spare   *allowance    // that of nodeState
@@ -43,20 +43,20 @@ type Room struct {
 	searchedAt  time.Time
 }
 
-// A Need describes a write.
-type Need struct {
-	NewKey        bool // the key has no record
-	OldSize, Size int  // of the value
+// A roomNeed describes a write.
+type roomNeed struct {
+	newKey        bool // the key has no record
+	oldSize, size int  // of the value
 }
 
-func (n Need) grows() bool { return n.NewKey || n.Size > n.OldSize }
+func (n roomNeed) grows() bool { return n.newKey || n.size > n.oldSize }
 
-// Acquire returns when there is room for a write, after which the caller must call release. A node
+// acquire returns when there is room for a write, after which the caller must call release. A node
 // makes one write at a time that needs more room than its [allowance], so that the limits hold in a
 // burst. If the error does not wrap [ErrFull], a retry may succeed.
-func (m *Room) Acquire(ctx context.Context, need Need) (release func(), err error) {
-	replacesByShort := !need.NewKey && need.Size <= MaxShortValue
-	if replacesByShort && (!need.grows() || m.spare.spend(int64(need.Size-need.OldSize))) {
+func (m *room) acquire(ctx context.Context, need roomNeed) (release func(), err error) {
+	replacesByShort := !need.newKey && need.size <= maxShortValue
+	if replacesByShort && (!need.grows() || m.spare.spend(int64(need.size-need.oldSize))) {
 		return func() {}, nil
 	}
 
@@ -80,8 +80,8 @@ func (m *Room) Acquire(ctx context.Context, need Need) (release func(), err erro
 	return release, nil
 }
 
-func (m *Room) check(ctx context.Context, need Need) error {
-	use, err := m.store.Values.Usage(ctx, bucketkey.SharedValue(m.store.Name, "*"))
+func (m *room) check(ctx context.Context, need roomNeed) error {
+	use, err := m.store.values.Usage(ctx, bucketkey.SharedValue(m.store.name, "*"))
 	if err != nil {
 		return err
 	}
@@ -94,25 +94,25 @@ func (m *Room) check(ctx context.Context, need Need) error {
 
 	const advice = "delete values, or raise the limit of the bucket or the account if it has one"
 	switch {
-	case need.NewKey && use.Keys >= valuerecord.MaxKeys:
+	case need.newKey && use.Keys >= valuerecord.MaxKeys:
 		return fmt.Errorf("%w: the set has %d keys; delete some, or use several sets", ErrFull, use.Keys)
 	case need.grows() && use.Bytes >= limits.Grow, use.Bytes >= limits.Replace:
 		return fmt.Errorf("%w: the bucket holds %d bytes, and the rest is kept for leases; %s", ErrFull, use.Bytes, advice)
-	case int64(need.Size) > limits.Value:
-		return fmt.Errorf("%w: %w: the bucket allows values of %d bytes; raise its limit", ErrFull, errdefs.ErrTooLarge, limits.Value)
+	case int64(need.size) > limits.Value:
+		return fmt.Errorf("%w: %w: the bucket allows values of %d bytes; raise its limit", ErrFull, fabric.ErrTooLarge, limits.Value)
 	}
 	return nil
 }
 
 // freeDeleted returns nil if the set has no deleted keys, and errFreeing if they will expire soon.
-func (m *Room) freeDeleted(ctx context.Context) error {
+func (m *room) freeDeleted(ctx context.Context) error {
 	if m.freeing.Load() {
 		return errFreeing
 	}
 
 	// A set that stays full must not be read whole for each refused write.
 	for time.Since(m.searchedAt) < searchTTL {
-		e, found, err := m.store.Bucket.Next(ctx, bucketkey.SharedValue(m.store.Name, "*"), m.searchedRev+1)
+		e, found, err := m.store.bucket.Next(ctx, bucketkey.SharedValue(m.store.name, "*"), m.searchedRev+1)
 		if err != nil || !found {
 			return err
 		}
@@ -127,12 +127,12 @@ func (m *Room) freeDeleted(ctx context.Context) error {
 
 // sweep is freeDeleted by reading the whole set. It stores a [valuerecord.Freed] that covers the
 // deleted keys, and only then lets their tombstones expire.
-func (m *Room) sweep(ctx context.Context) error {
+func (m *room) sweep(ctx context.Context) error {
 	s := m.store
-	if err := s.Values.ConfirmLeader(ctx); err != nil {
+	if err := s.values.ConfirmLeader(ctx); err != nil {
 		return err
 	}
-	stored, err := s.Bucket.Get(ctx, bucketkey.FreedValues(s.Name))
+	stored, err := s.bucket.Get(ctx, bucketkey.FreedValues(s.name))
 	if err != nil {
 		return err
 	}
@@ -140,14 +140,14 @@ func (m *Room) sweep(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	keys, horizon, err := s.Values.Keys(ctx, bucketkey.ValueSet(s.Name))
+	keys, horizon, err := s.values.Keys(ctx, bucketkey.ValueSet(s.name))
 	if err != nil {
 		return err
 	}
 	if horizon < stored.Rev {
 		return errors.New("the list of keys is stale")
 	}
-	entries, err := s.Bucket.GetAll(ctx, slices.DeleteFunc(keys, func(key string) bool { return key == stored.Key }))
+	entries, err := s.bucket.GetAll(ctx, slices.DeleteFunc(keys, func(key string) bool { return key == stored.Key }))
 	if err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func (m *Room) sweep(ctx context.Context) error {
 		m.searchedRev, m.searchedAt = horizon, time.Now()
 		return nil
 	}
-	deleted = slices.DeleteFunc(deleted, func(e kv.Entry) bool { return e.Value == nil && s.Bucket.Age(e) < expiryTimeout })
+	deleted = slices.DeleteFunc(deleted, func(e kv.Entry) bool { return e.Value == nil && s.bucket.Age(e) < expiryTimeout })
 	if len(deleted) > 0 { // otherwise the markers of another node are about to expire
 		if err := m.storeFreed(ctx, stored, next); err != nil {
 			return err
@@ -171,11 +171,11 @@ func (m *Room) sweep(ctx context.Context) error {
 
 // storeFreed replaces old by next. The record can be long, and the bucket is nearly full, so a key
 // that expires lets only one node at a time try.
-func (m *Room) storeFreed(ctx context.Context, old kv.Entry, next *valuerecord.Freed) error {
-	turn := valuerecord.Record{Key: bucketkey.ValueSweep(m.store.Name), PID: m.session.PID()}
-	_, err := m.store.Bucket.Put(ctx, kv.Write{Key: turn.Key, Value: turn.Encode(), TTL: expiryTimeout})
+func (m *room) storeFreed(ctx context.Context, old kv.Entry, next *valuerecord.Freed) error {
+	turn := valuerecord.Record{Key: bucketkey.ValueSweep(m.store.name), PID: m.session.PID()}
+	_, err := m.store.bucket.Put(ctx, kv.Write{Key: turn.Key, Value: turn.Encode(), TTL: expiryTimeout})
 	if err == nil {
-		_, err = m.store.Values.Replace(ctx, old, next.Encode(), "")
+		_, err = m.store.values.Replace(ctx, old, next.Encode(), "")
 	} else if errors.Is(err, kv.ErrRefused) {
 		m.freeing.Store(true)
 		m.session.Go(func(ctx context.Context) { m.expire(ctx, nil) })
@@ -185,10 +185,10 @@ func (m *Room) storeFreed(ctx context.Context, old kv.Entry, next *valuerecord.F
 
 // expire replaces each tombstone by a marker with a TTL, unless its key has been written again.
 // What it leaves after an error is freed by the next sweep.
-func (m *Room) expire(ctx context.Context, deleted []kv.Entry) {
+func (m *room) expire(ctx context.Context, deleted []kv.Entry) {
 	defer m.freeing.Store(false)
 	_ = kv.Each(ctx, len(deleted), func(ctx context.Context, i int) error {
-		_, err := m.store.Bucket.Put(ctx, kv.Write{Key: deleted[i].Key, GuardRev: deleted[i].Rev, Absent: true, TTL: markerTTL})
+		_, err := m.store.bucket.Put(ctx, kv.Write{Key: deleted[i].Key, GuardRev: deleted[i].Rev, Absent: true, TTL: markerTTL})
 		if errors.Is(err, kv.ErrRefused) || errors.Is(err, kv.ErrBusy) {
 			return nil
 		}
