@@ -190,3 +190,33 @@ func TestMaxAgeFollowsFakeTime(t *testing.T) {
 		checkMessages("after the first message has expired", 1)
 	})
 }
+
+// After a restart, the server's shutdown leaves the flusher of an atomic stream asleep. A bubble
+// that ended then would panic with "deadlock".
+func TestEndsCleanlyAfterOutputsAndARestart(t *testing.T) {
+	fabrictest.FakeTime(t, func(t *testing.T) {
+		f := fabrictest.New(t)
+		js := f.JetStream()
+		natstest.CreateStream(t, js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.*"}})
+		bills := natstest.CreateStream(t, js, jetstream.StreamConfig{
+			Name: "BILLS", Subjects: []string{"bills.>"}, AllowAtomicPublish: true, AllowRollup: true,
+		})
+		c := natstest.Must(consume.Join(t.Context(), f.Join("a"), consume.Config{
+			Stream: "ORDERS", Group: "billing", KeyToken: 2, Output: consume.Output{Stream: "BILLS", Progress: "bills.progress"},
+		}))(t)
+		ended := natstest.Go(func() error {
+			return c.Handle(t.Context(), func(_ context.Context, m *consume.Message) error {
+				m.Publish("bills.new", nil)
+				return nil
+			})
+		})
+		t.Cleanup(func() { <-ended })
+
+		f.RestartServer()
+		time.Sleep(10 * time.Second)
+		natstest.Must(js.Publish(t.Context(), "orders.ada", nil))(t)
+		time.Sleep(3 * time.Second)
+
+		natstest.Must(bills.GetLastMsgForSubject(t.Context(), "bills.new"))(t)
+	})
+}
