@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"io"
 	"log"
 	"net/http"
@@ -95,6 +96,43 @@ func TestRedirect(t *testing.T) {
 			}
 			if (err == nil) != delivers {
 				t.Errorf("post = %v, want success: %v", err, delivers)
+			}
+		})
+	}
+}
+
+func TestRetryAfter(t *testing.T) {
+	const day = 24 * time.Hour
+	date := func(d time.Duration) string { return time.Now().Add(d).UTC().Format(http.TimeFormat) }
+	for _, tt := range []struct {
+		name   string
+		status int
+		header string
+		age    time.Duration // of the event
+		want   error         // nil is a failure with the status
+	}{
+		{name: "seconds", status: 429, header: "90", want: consume.Postpone(90 * time.Second)},
+		{name: "a date beyond the longest delay", status: 503, header: date(30 * day), want: consume.Postpone(day)},
+		{name: "a past date", status: 429, header: date(-day), want: consume.Postpone(0)},
+		{name: "no header", status: 429},
+		{name: "an invalid header", status: 429, header: "soon"},
+		{name: "another status", status: 500, header: "90"},
+		{name: "an old event", status: 429, header: "90", age: 3 * day},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Retry-After", tt.header)
+				w.WriteHeader(tt.status)
+			}))
+			defer endpoint.Close()
+
+			got := post(t.Context(), endpoint.URL, &consume.Message{Time: time.Now().Add(-tt.age)})
+
+			if tt.want != nil && !errors.Is(got, tt.want) {
+				t.Errorf("post = %v, want %v", got, tt.want)
+			}
+			if status := strconv.Itoa(tt.status) + " " + http.StatusText(tt.status); tt.want == nil && (got == nil || got.Error() != status) {
+				t.Errorf("post = %v, want the failure %s", got, status)
 			}
 		})
 	}

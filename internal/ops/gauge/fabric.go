@@ -45,8 +45,9 @@ var (
 	SeatsWaiting = &Family{Name: "seats_waiting", Help: "Processes waiting for a slot of lead --at-most.", Labels: []string{"limit"}}
 
 	Behind        = &Family{Name: "stream_behind_messages", Help: "The estimated backlog of the consumer group. Absent if the group has no members and its stream cannot be read.", Labels: []string{"group"}}
-	Oldest        = &Family{Name: "stream_oldest", Unit: "seconds", Help: "The age of the oldest message in the consumer group's backlog, or 0 if that is empty or the age is unknown.", Labels: []string{"group"}}
-	StuckKeys     = &Family{Name: "stream_stuck_keys", Help: "Keys whose next message keeps failing or hangs in its handler.", Labels: []string{"group"}}
+	Oldest        = &Family{Name: "stream_oldest", Unit: "seconds", Help: "The age of the oldest message in the consumer group's backlog, or 0 if that is empty or the age is unknown. The delays of postponed keys do not count.", Labels: []string{"group"}}
+	StuckKeys     = &Family{Name: "stream_stuck_keys", Help: "Keys whose next message keeps failing, hangs in its handler, or is postponed and needs an operator.", Labels: []string{"group"}}
+	PostponedKeys = &Family{Name: "stream_postponed_keys", Help: "Keys whose handler has asked to get their next message later.", Labels: []string{"group"}}
 	Skipped       = &Family{Name: "stream_skipped_messages", Help: "Messages that the consumer group has skipped.", Labels: []string{"group"}}
 	StreamMembers = &Family{Name: "stream_members", Help: "Members of the consumer group.", Labels: []string{"group"}}
 	Failing       = &Family{Name: "stream_failing", Help: "1 while a member of the consumer group keeps failing to read its stream, or to store its outputs or progress.", Labels: []string{"group"}}
@@ -65,7 +66,7 @@ var (
 		Readable, Problems, ProblemCodes, ProblemObjects, Stalled, Led, PreemptionLoop, Unheld, Reserved,
 		JobSuccess, JobDuration, JobFailed, JobOverdue, JobSlow, JobHosts, JobScheduleConflict,
 		Locks, LockHolders, LockWaiters, LockLongestWait,
-		SeatsTaken, SeatsWaiting, Behind, Oldest, StuckKeys, Skipped, StreamMembers, Failing, LastSkip, StreamLost, LastLoss,
+		SeatsTaken, SeatsWaiting, Behind, Oldest, StuckKeys, PostponedKeys, Skipped, StreamMembers, Failing, LastSkip, StreamLost, LastLoss,
 		PossiblyLost, InvalidPartition,
 	}
 )
@@ -190,6 +191,7 @@ func streamSamples(s status.Stream, now time.Time) (all []Sample) {
 	}
 	add(Oldest, max(now.Sub(cmp.Or(s.Oldest, now)).Seconds(), 0))
 	add(StuckKeys, float64(s.StuckKeys))
+	add(PostponedKeys, float64(s.PostponedKeys))
 	add(Skipped, float64(s.Skipped))
 	add(StreamMembers, float64(s.Members))
 	add(Failing, boolValue(s.Error != nil))

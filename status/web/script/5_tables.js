@@ -58,7 +58,7 @@ function backlogText(s) {
 function consumerRows(f) {
   const troubled = namesWithProblems(f)
   return tableRows(shortList(f.streams ?? [], {
-    noun: 'consumer groups', limit: maxListedConsumers, textsOf: s => [s.group, s.name, ...s.stuck.map(k => k.key)],
+    noun: 'consumer groups', limit: maxListedConsumers, textsOf: s => [s.group, s.name, ...[...s.stuck, ...s.postponed ?? []].map(k => k.key)],
     priority: s => troubled.has(s.group) ? 2 : s.stuck_keys ? 1 : 0,
   }), rowsOfConsumer)
 }
@@ -68,7 +68,21 @@ const resetShownFor = 24 * 3600e3
 const resetRows = ({ group, last_reset: r }) => r && serverNow() - Date.parse(r.time) < resetShownFor
   ? [noteRow(`${group} reset`, `${r.incomplete ? 'partly reset' : 'reset'} to message ${r.seq} by ${r.by}, ${formatAge(r.time)} ago`)] : []
 
-// rowsOfConsumer returns the row of a consumer group, followed by a recent reset and its stuck keys.
+// postponedRows lists the first postponed keys, except those that are listed as stuck, and counts them all.
+function postponedRows(s) {
+  const listedAsStuck = new Set(s.stuck.slice(0, maxListedStuckKeys).map(k => k.seq))
+  const now = state.pastTime ?? staleSince() ?? serverNow()
+  const listed = (s.postponed ?? []).filter(k => !listedAsStuck.has(k.seq)).slice(0, maxListedStuckKeys)
+  const rows = listed.map(k => {
+    const left = Date.parse(k.until) - now
+    return noteRow(`${s.group} postponed ${k.seq}`,
+      isolated(k.key), `: message ${k.seq}, postponed, ${left > 0 ? `due in ${formatDuration(left)}` : 'due now'}`)
+  })
+  if (s.postponed_keys > listed.length) rows.push(noteRow(`${s.group} postponed`, `${plural(s.postponed_keys, 'postponed key')} in all`))
+  return rows
+}
+
+// rowsOfConsumer returns the row of a consumer group, followed by a recent reset, its stuck keys and its postponed keys.
 const rowsOfConsumer = s => [
   keyed(el('tr', '',
     td('', s.group),
@@ -80,8 +94,10 @@ const rowsOfConsumer = s => [
     td(s.members || !s.behind ? 'num' : 'num full', String(s.members))), s.group),
   ...resetRows(s),
   ...s.stuck.slice(0, maxListedStuckKeys).map(k => noteRow(`${s.group} key ${k.key}`,
-    isolated(k.key), `: message ${k.seq}, ${plural(k.attempts, 'attempt')} in ${formatAge(k.since) || formatDuration(0)}`,
+    isolated(k.key), `: message ${k.seq}`,
+    k.postponed ? '' : `, ${plural(k.attempts, 'attempt')} in ${formatAge(k.since) || formatDuration(0)}`,
     k.failure ? ': ' : '', isolated(k.failure))),
+  ...postponedRows(s),
 ]
 
 const allLocksInterval = 5e3

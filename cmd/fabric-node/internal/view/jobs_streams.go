@@ -92,6 +92,10 @@ const resetShownFor = 24 * time.Hour
 func streamsTable(f *status.Fabric) *screen.Table {
 	wasReset := func(s status.Stream) bool { return s.LastReset != nil && f.Time.Sub(s.LastReset.Time) < resetShownFor }
 	columns := []string{"STREAM", "GROUP", ">MEMBERS", ">BEHIND", ">OLDEST", ">STUCK", ">SKIPPED"}
+	anyPostponed := slices.ContainsFunc(f.Streams, func(s status.Stream) bool { return s.PostponedKeys > 0 })
+	if anyPostponed {
+		columns = append(columns, ">POSTPONED")
+	}
 	if slices.ContainsFunc(f.Streams, wasReset) {
 		columns = append(columns, "RESET")
 	}
@@ -102,6 +106,9 @@ func streamsTable(f *status.Fabric) *screen.Table {
 			oldest = screen.Age(f.Time.Sub(s.Oldest))
 		}
 		row := []any{s.Name, s.Group, s.Members, backlogText(s), oldest, s.StuckKeys, s.Skipped}
+		if anyPostponed {
+			row = append(row, s.PostponedKeys)
+		}
 		if wasReset(s) {
 			row = append(row, fmt.Sprintf("to %d, %s ago", s.LastReset.Sequence, shortAge(f.Time.Sub(s.LastReset.Time))))
 		}
@@ -153,7 +160,11 @@ func workloadLines(f *status.Fabric, target advice.Target, width, most int) (lin
 		lines = append(lines, pad(name, 16)+" "+strings.TrimRight(pad(fmt.Sprintf(format, args...), width-17), " "))
 	}
 	for _, s := range f.Streams {
-		add(s.Group, "%s behind in %s, %s", backlogText(s), s.Name, screen.Plural(s.StuckKeys, "stuck key"))
+		keys := screen.Plural(s.StuckKeys, "stuck key")
+		if s.PostponedKeys > 0 {
+			keys += fmt.Sprintf(", %d postponed", s.PostponedKeys)
+		}
+		add(s.Group, "%s behind in %s, %s", backlogText(s), s.Name, keys)
 	}
 	for _, l := range f.Limits {
 		add(l.Name, "%d of %d slots in use, %d waiting", len(l.Seats), l.AtMost, len(l.Waiting))
