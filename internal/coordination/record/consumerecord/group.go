@@ -23,6 +23,7 @@ type Group struct {
 	Cursors []Cursor
 	// These are zero if the group does not have them.
 	Output    OutputClaim
+	States    OutputClaim
 	Audit     Audit
 	Dismissal Dismissal
 	Reset     Reset
@@ -37,6 +38,8 @@ func ParseGroup(name string, entries []kv.Entry) (g Group, ok bool) {
 			g.Start, _ = ParseStart(e.Value) // members refuse an invalid record
 		case OutputClaimKey(name):
 			g.Output = ParseOutputClaim(e.Value)
+		case StateClaimKey(name):
+			g.States = ParseOutputClaim(e.Value)
 		case AuditKey(name):
 			g.Audit = ParseAudit(e.Value)
 		case ResetKey(name):
@@ -49,6 +52,10 @@ func ParseGroup(name string, entries []kv.Entry) (g Group, ok bool) {
 		if part, ok := PartitionOfKey(name, e.Key); ok {
 			g.addCursor(part, e.Value)
 		}
+	}
+	// A member of a release without states stores its own claim before the cursors refuse it.
+	if g.States.Stream != "" && g.KeepsStates() {
+		g.Output = g.States
 	}
 	return g, g.Start.Stream != ""
 }

@@ -26,7 +26,7 @@ func ListStreams(ctx context.Context, bucket *kv.Bucket) (all []Streams, err err
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(candidates)) {
-		entries, err := bucket.GetAll(ctx, []string{StartKey(name), OutputClaimKey(name)})
+		entries, err := bucket.GetAll(ctx, []string{StartKey(name), OutputClaimKey(name), StateClaimKey(name)})
 		g, ok := ParseGroup(name, entries)
 		if err == nil && !ok { // if an early release has started the group, only cursors name its stream
 			g, ok, err = ReadGroup(ctx, bucket, name)
@@ -36,6 +36,9 @@ func ListStreams(ctx context.Context, bucket *kv.Bucket) (all []Streams, err err
 		}
 		if ok {
 			all = append(all, Streams{Input: g.Start.Stream, Output: g.Output.Stream})
+		}
+		if ok && g.States.Stream != "" && g.States.Stream != g.Output.Stream { // see ParseGroup
+			all = append(all, Streams{Input: g.Start.Stream, Output: g.States.Stream})
 		}
 		progress.Report(ctx)
 	}

@@ -10,6 +10,7 @@
 //	done-ID-SEQ  a [StragglerResult]
 //	output       an [OutputClaim]
 //	output-HASH  the [OutputClaim] of a former output
+//	states       the [OutputClaim] of the output that has the states of the keys
 //	audit        an [Audit]
 //	dismissed    a [Dismissal]
 //	reset        a [Reset]
@@ -42,6 +43,7 @@ func StartKey(group string) string            { return bucketkey.GroupValue(grou
 func CursorKey(group string, part int) string { return bucketkey.GroupValue(group, CursorName(part)) }
 func RequestsKey(group string) string         { return bucketkey.GroupValue(group, "requests") }
 func OutputClaimKey(group string) string      { return bucketkey.GroupValue(group, "output") }
+func StateClaimKey(group string) string       { return bucketkey.GroupValue(group, "states") }
 func AuditKey(group string) string            { return bucketkey.GroupValue(group, AuditName) }
 func DismissalKey(group string) string        { return bucketkey.GroupValue(group, "dismissed") }
 func ResetKey(group string) string            { return bucketkey.GroupValue(group, ResetName) }

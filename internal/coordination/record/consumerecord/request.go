@@ -3,6 +3,7 @@ package consumerecord
 import (
 	"cmp"
 	"encoding/hex"
+	"math"
 	"time"
 )
 
@@ -21,6 +22,15 @@ type Request struct {
 	Partition int `json:"partition,omitempty"`
 	// PostponedUntil is set, on the server's clock, if the handler has postponed the redelivery.
 	PostponedUntil time.Time `json:"postponed_until,omitzero"`
+}
+
+// AnySeq is the Seq of a request to retry whichever message of its key waits. No message has this
+// sequence, so members of every release only end the key's backoff.
+const AnySeq = math.MaxUint64
+
+// HasSameTarget reports whether two requests are about the same message, or about the same key.
+func (req Request) HasSameTarget(other Request) bool {
+	return req.Seq == other.Seq && (req.Seq != AnySeq || req.ExactKey() == other.ExactKey())
 }
 
 // ExactKey returns the key of the message, even if that is not valid UTF-8.
