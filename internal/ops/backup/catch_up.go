@@ -8,6 +8,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/base/progress"
+	"github.com/natsfabric/natsfabric/internal/names"
 	"github.com/natsfabric/natsfabric/internal/nats/streamcopy"
 )
 
@@ -51,6 +52,10 @@ func catchUp(ctx context.Context, src Source, file *fileWriter, s *Stream) error
 		}
 		progress.Report(ctx)
 		s.LiveSeq = info.State.FirstSeq
+		if !s.begun {
+			s.begun = true
+			s.removals = newRemovalTracker(s, s.Name == names.BucketStream(src.Bucket), info.State.LastSeq)
+		}
 		for s.LastSeq < info.State.LastSeq {
 			if err := p.copyNext(ctx, info.State.LastSeq); err != nil {
 				return err
@@ -80,13 +85,16 @@ func (p *pass) copyNext(ctx context.Context, end uint64) error {
 	if !found {
 		s.LastSeq = end
 		p.sawGap = true
+		s.removals.noteGap(end)
 		p.inBatch = false
 		return nil
 	}
 
 	if m.Seq > s.LastSeq+1 {
 		p.sawGap = true
+		s.removals.noteGap(m.Seq - 1)
 	}
+	s.removals.noteCopied(m.Seq)
 	p.inBatch = headerValue(m.Header, "Nats-Batch-Id") != "" && headerValue(m.Header, "Nats-Batch-Commit") == ""
 	if !p.oversized && m.Size() > p.reader.maxPayload {
 		p.oversized = true

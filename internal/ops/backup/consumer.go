@@ -76,7 +76,7 @@ func (c *consumer) endpoint(verb string) string {
 
 // create creates the consumer at the sequence first. It leaves the inactive threshold to the
 // server, because a stream may limit it.
-func (c *consumer) create(ctx context.Context, first uint64) (err error) {
+func (c *consumer) create(ctx context.Context, first uint64, headersOnly bool) (err error) {
 	c.sub, err = c.client.Conn.ChanSubscribe(c.inbox+".*", c.msgs)
 	if err != nil {
 		return err
@@ -88,6 +88,7 @@ func (c *consumer) create(ctx context.Context, first uint64) (err error) {
 		DeliverPolicy: jetstream.DeliverByStartSequencePolicy,
 		OptStartSeq:   first,
 		AckPolicy:     jetstream.AckNonePolicy,
+		HeadersOnly:   headersOnly,
 		MemoryStorage: true,
 		Replicas:      1,
 	}

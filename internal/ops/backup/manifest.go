@@ -54,7 +54,17 @@ type Stream struct {
 	Parts     []string              `json:"parts"`      // the entries with the messages, in order
 	// LiveSeq is the first sequence that the stream still had when its copy ended.
 	LiveSeq uint64 `json:"live_seq"`
+	// Removed is an encoded seqSet. The stream no longer had these messages when its copy ended,
+	// and the copy may lack the markers of their deletion.
+	Removed []byte `json:"removed,omitempty"`
+
+	// These are used only while a backup is written.
+	begun    bool // a pass has read the stream's state
+	removals *removalTracker
 }
+
+func (s *Stream) allowsTTLs() bool    { return s.Config["allow_msg_ttl"] == true }
+func (s *Stream) allowsRollups() bool { return s.Config["allow_rollup_hdrs"] == true }
 
 // Stream returns the named stream, or nil.
 func (m *Manifest) Stream(name string) *Stream {

@@ -74,10 +74,14 @@ func newCopyOrder(streams []*Stream, inputs map[string][]string) (o copyOrder) {
 	return o
 }
 
-// passes returns the streams in the order in which to copy what is new in them.
-func (o copyOrder) passes() []*Stream {
-	// These passes only bring the final ones close together. The bucket changes the most.
-	bulk := slices.Concat(o.plain, o.progress, o.queues, o.progress[:1])
+// bulkPasses returns the streams in the order of the passes that only bring the final ones close
+// together. The bucket changes the most.
+func (o copyOrder) bulkPasses() []*Stream {
+	return slices.Concat(o.plain, o.progress, o.queues, o.progress[:1])
+}
+
+// finalPasses returns the streams in the order in which to copy what is new in them at the end.
+func (o copyOrder) finalPasses() []*Stream {
 	// Queues come twice, because they both say what is done and receive what work has sent.
-	return slices.Concat(bulk, o.queues, o.progress, o.queues, o.plain)
+	return slices.Concat(o.queues, o.progress, o.queues, o.plain)
 }

@@ -58,7 +58,7 @@ func (r *restore) prepareContents(s *Stream) snapshot {
 	isRestored := func(source string, _ uint64) bool { return r.isRestored(source) }
 	contents.messages = func(visit func(streamcopy.Message) error) error {
 		return r.file.readMessages(s, func(m streamcopy.Message) error {
-			if sum.replaced[m.Seq] {
+			if sum.omits(m) {
 				return nil
 			}
 			m.Header = withoutIgnoredTTL(s.Config, m)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
+	"time"
 
 	"github.com/natsfabric/natsfabric/internal/nats/streamcopy"
 )
@@ -55,10 +57,8 @@ func (src Source) Save(ctx context.Context, w io.Writer) (*Manifest, error) {
 		}
 
 		order = newCopyOrder(chosen.manifest.Streams, chosen.inputs)
-		for _, s := range order.passes() {
-			if err := catchUp(ctx, src, file, s); err != nil {
-				return nil, fmt.Errorf("stream %s: %w", s.Name, err)
-			}
+		if err := src.copyStreams(ctx, file, order); err != nil {
+			return nil, err
 		}
 	}
 
@@ -73,4 +73,33 @@ func (src Source) Save(ctx context.Context, w io.Writer) (*Manifest, error) {
 	}
 	chosen.manifest.Streams = order.originsFirst
 	return chosen.manifest, file.finish(chosen.manifest)
+}
+
+// copyStreams makes the bulk passes, the checks for removals and the final passes.
+func (src Source) copyStreams(ctx context.Context, file *fileWriter, order copyOrder) error {
+	copyNew := func(streams []*Stream) error {
+		for _, s := range streams {
+			if err := catchUp(ctx, src, file, s); err != nil {
+				return fmt.Errorf("stream %s: %w", s.Name, err)
+			}
+		}
+		return nil
+	}
+	copyBulk := func() error { return copyNew(order.bulkPasses()) }
+	if err := copyBulk(); err != nil {
+		return err
+	}
+
+	// The bulk may have taken long, so only a further pass shows which copies lack markers.
+	tracked := slices.DeleteFunc(slices.Clone(order.originsFirst), func(s *Stream) bool { return s.removals == nil })
+	if err := copyNew(tracked); err != nil {
+		return err
+	}
+	check := &removalCheck{src: src, catchUpAll: copyBulk, caughtUpAt: time.Now()}
+	for _, s := range tracked {
+		if err := check.findRemovals(ctx, s); err != nil {
+			return fmt.Errorf("check stream %s for deletions: %w", s.Name, err)
+		}
+	}
+	return copyNew(order.finalPasses())
 }

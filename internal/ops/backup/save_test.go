@@ -40,7 +40,7 @@ func TestCopyOrder(t *testing.T) {
 	if got, want := join(o.originsFirst), " bucket in sourced mirror out queue"; got != want {
 		t.Errorf("the manifest has%s, want%s", got, want)
 	}
-	if got, want := join(o.passes()), " queue bucket out mirror sourced queue in"; !strings.HasSuffix(got, want) {
+	if got, want := join(o.finalPasses()), " queue bucket out mirror sourced queue in"; !strings.HasSuffix(got, want) {
 		t.Errorf("the passes are%s, want them to end with%s", got, want)
 	}
 	if o.cycle != "" {

@@ -29,6 +29,8 @@ type streamReader struct {
 	client     streamcopy.Client
 	stream     *Stream
 	maxPayload int64
+	// headersOnly says that the caller needs no data. Requests return the data anyway.
+	headersOnly bool
 
 	// onlyRequests is set for a queue, whose messages a consumer would remove or keep, and once the
 	// server has refused a consumer.
@@ -65,7 +67,7 @@ func (r *streamReader) next(ctx context.Context, end uint64) (m streamcopy.Messa
 func (r *streamReader) consume(ctx context.Context) (streamcopy.Message, error) {
 	if r.consumer == nil {
 		r.consumer = newConsumer(r.client, r.stream.Name)
-		if err := r.consumer.create(ctx, r.stream.LastSeq+1); err != nil {
+		if err := r.consumer.create(ctx, r.stream.LastSeq+1, r.headersOnly); err != nil {
 			_, refused := errors.AsType[*jetstream.APIError](err)
 			r.onlyRequests = refused && !jsapi.IsUnavailable(err)
 			return streamcopy.Message{}, err
