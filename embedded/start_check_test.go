@@ -153,21 +153,60 @@ func TestStandaloneByMistake(t *testing.T) {
 	addrs := freeAddrs(t, 3)
 	one, three := initFiles(t, addrs[0]).Server, initFiles(t, addrs...).Server
 	for what, tt := range map[string]struct {
-		cfg   embedded.Config
-		warns bool
+		cfg    embedded.Config
+		advice string
 	}{
-		"a single route":            {embedded.Config{Routes: addrs[1:2]}, true},
-		"an empty route":            {embedded.Config{Routes: []string{""}}, false},
-		"an empty route with Init":  {embedded.Config{Routes: []string{""}, Credentials: one}, false},
-		"three hosts and no routes": {embedded.Config{Addr: addrs[0], Credentials: three}, true},
+		"a single route":            {embedded.Config{Routes: addrs[1:2]}, "list all 3 or 5"},
+		"a single route with Init":  {embedded.Config{Routes: addrs[1:2], Credentials: one}, "list all 3 or 5"},
+		"three hosts and no routes": {embedded.Config{Addr: addrs[0], Credentials: three}, "--standalone"},
+		"a standalone member":       {embedded.Config{Listen: addrs[0], Routes: addrs, Standalone: true}, "remove Standalone"},
 	} {
-		out := captureDefaultLog(t)
-		shutdown(t, start(t, tt.cfg))
-		if got := strings.Contains(out.String(), "is standalone"); got != tt.warns {
-			t.Errorf("%s: warns = %t, want %t: %s", what, got, tt.warns, out)
+		if got := startError(t, what, tt.cfg, embedded.ErrConfig); !strings.Contains(got, tt.advice) {
+			t.Errorf("%s: got %q, want the advice %q", what, got, tt.advice)
 		}
 	}
-	startError(t, "a single route with Init", embedded.Config{Routes: addrs[1:2], Credentials: one}, embedded.ErrConfig)
+}
+
+func TestStandaloneOnPurpose(t *testing.T) {
+	natstest.Medium(t)
+	addrs := freeAddrs(t, 3)
+	one, two, three := initFiles(t, addrs[0]).Server, initFiles(t, addrs[:2]...).Server, initFiles(t, addrs...).Server
+	for what, cfg := range map[string]embedded.Config{
+		"an empty route":            {Routes: []string{""}},
+		"an empty route with Init":  {Routes: []string{""}, Credentials: one},
+		"two names of one server":   {Addr: addrs[0], Credentials: two},
+		"three names of one server": {Addr: addrs[0], Credentials: three, Standalone: true},
+	} {
+		t.Run(what, func(t *testing.T) { start(t, cfg) })
+	}
+}
+
+func TestRoutesNeedALoginIfClientsDo(t *testing.T) {
+	natstest.Medium(t)
+	if !natstest.CanCluster {
+		t.Skip("a 32-bit program cannot be a member of a cluster")
+	}
+	ownUsers := func(o *server.Options) { o.Users = []*server.User{{Username: "u", Password: "p"}} }
+	member := func(change func(*embedded.Config)) embedded.Config {
+		routes := freeAddrs(t, 3)
+		cfg := embedded.Config{Listen: routes[0], Routes: routes, Options: ownUsers, NoEarlyElections: true}
+		change(&cfg)
+		return cfg
+	}
+
+	got := startError(t, "open routes", member(func(*embedded.Config) {}), embedded.ErrUnprotected)
+	if !strings.Contains(got, "Credentials") {
+		t.Errorf("open routes: got %q, want the advice to set Credentials", got)
+	}
+
+	start(t, member(func(c *embedded.Config) { c.Credentials = filepath.Join(t.TempDir(), "shared.json") }))
+	start(t, member(func(c *embedded.Config) { c.Insecure = true }))
+	start(t, member(func(c *embedded.Config) {
+		c.Options = func(o *server.Options) {
+			ownUsers(o)
+			o.Cluster.Username, o.Cluster.Password = "route", "secret"
+		}
+	}))
 }
 
 func TestClusterNeeds64Bits(t *testing.T) {

@@ -52,6 +52,7 @@ func TestServerStopsIfItsStoreIsGone(t *testing.T) {
 				var log strings.Builder
 				srv, _ := startInApp(t, &log)
 				nc := connect(t, srv, nats.NoReconnect())
+				natstest.Check(t, srv.Ready())
 
 				natstest.Check(t, change())
 				time.Sleep(time.Second)
@@ -63,6 +64,7 @@ func TestServerStopsIfItsStoreIsGone(t *testing.T) {
 				for call, err := range map[string]error{
 					"InProcessConn": connectErr,
 					"Health":        srv.Health(),
+					"Ready":         srv.Ready(),
 					"Shutdown":      srv.Shutdown(testContext(t)),
 				} {
 					if !errors.Is(err, embedded.ErrStore) {
