@@ -79,36 +79,44 @@ func TestJoinRemovesOnlyTheFormerAgeOfDeadLetters(t *testing.T) {
 	})
 }
 
-func TestJoinWarnsOfTheFormerAgeOfMessages(t *testing.T) {
-	for _, row := range []struct {
-		name               string
-		set                func(*testing.T, jetstream.JetStream, string, time.Duration)
-		ofStream, ofMember time.Duration
-		warnings           int
-	}{
-		{name: "the former default", set: setFormerAge, ofStream: formerMailAge, warnings: 1},
-		{name: "the program asks for it", set: setFormerAge, ofStream: formerMailAge, ofMember: formerMailAge},
-		{name: "chosen for an old stream", set: setFormerAge, ofStream: time.Hour},
-		{name: "chosen for a new stream", set: setAge, ofStream: formerMailAge},
-	} {
-		natstest.RunBubble(t, row.name, func(t *testing.T, s *natstest.Server) {
-			join(t, s, "a", mailbox)
-			js := natstest.JetStream(t, s.Connect())
-			row.set(t, js, mailStreamName, row.ofStream)
+func TestSenderRemovesTheFormerAgeOfMessages(t *testing.T) {
+	forOneAndThreeServers(t, func(t *testing.T, newConfig func(fabric.PID) fabric.Config) {
+		js := natstest.Must(joinAt(t, newConfig("operator")).JetStream(t.Context()))(t)
+		defer js.Conn().Close()
+		natstest.Check(t, fabric.CreateMailboxes(within(t, time.Minute), newConfig("operator")))
+		sendWithAge := func(age time.Duration) {
+			cfg := newConfig("sender")
+			cfg.Mode, cfg.Mailbox.Age = fabric.Durable, age
+			sender := joinAt(t, cfg)
+			natstest.Check(t, sender.Send(within(t, time.Minute), "absent", nil))
+			leave(t, sender)
+		}
 
-			capture, warnings := captureLines("nats stream edit " + mailStreamName + " --max-age 0s")
-			join(t, s, "b", mailbox, capture, func(c *fabric.Config) { c.Mailbox.Age = row.ofMember })
+		setAge(t, js, mailStreamName, formerMailAge)
+		sendWithAge(0)
+		checkAge(t, js, "chosen for a new stream", mailStreamName, formerMailAge)
 
-			if got := warnings(); len(got) != row.warnings {
-				t.Errorf("Join has logged %q, want %d warnings", got, row.warnings)
-			}
-			checkAge(t, js, "after Join", mailStreamName, row.ofStream)
-		})
-	}
+		setFormerAge(t, js, mailStreamName, time.Hour)
+		sendWithAge(0)
+		checkAge(t, js, "chosen for an old stream", mailStreamName, time.Hour)
+
+		setFormerAge(t, js, mailStreamName, formerMailAge)
+		sendWithAge(formerMailAge)
+		sendWithAge(0)
+		checkAge(t, js, "a program with that Age comes first", mailStreamName, formerMailAge)
+
+		setFormerAge(t, js, mailStreamName, formerMailAge)
+		sendWithAge(0)
+		checkAge(t, js, "the former default", mailStreamName, 0)
+
+		sendWithAge(formerMailAge)
+		sendWithAge(0)
+		checkAge(t, js, "a program with that Age comes second", mailStreamName, formerMailAge)
+	})
 }
 
 // Each user has only the printed permissions of its role.
-func TestFormerAgeOfDeadLettersNeedsAnAdmin(t *testing.T) {
+func TestFormerAgesNeedAnAdmin(t *testing.T) {
 	natstest.Medium(t)
 	roles := map[fabric.PID]fabric.Role{"root": fabric.RoleAdmin, "b": fabric.RoleCandidate}
 	f := nodetest.NewSecuredFabric(t, fabric.Config{Cluster: "c", Env: "production"}, roles, permission.Shared)
@@ -117,21 +125,24 @@ func TestFormerAgeOfDeadLettersNeedsAnAdmin(t *testing.T) {
 	admin := f.ConfigAs("root")
 	ctx := natstest.Within(t, nodetest.WaitTimeout)
 	natstest.Check(t, fabric.CreateMailboxes(ctx, admin, "b"))
+	setFormerAge(t, js, mailStreamName, formerMailAge)
 	setFormerAge(t, js, deadStreamName, formerDeadAge)
 
-	capture, warnings := captureLines("dead letters expire")
+	capture, warnings := captureLines("fabric repair")
 	f.Join("b", mailbox, capture)
-	if got := warnings(); len(got) != 1 || !strings.Contains(got[0], "fabric repair") {
-		t.Errorf("Join has logged %q, want one warning that advises a repair", got)
+	if got := warnings(); len(got) != 2 {
+		t.Errorf("Join has logged %q, want a warning that advises a repair for each stream", got)
 	}
 
 	want := fabric.BucketChange{Field: "max_age of " + deadStreamName, Want: time.Duration(0), Got: formerDeadAge}
 	for _, dry := range []bool{true, false} {
+		checkAge(t, js, "before the repair", mailStreamName, formerMailAge)
 		checkAge(t, js, "before the repair", deadStreamName, formerDeadAge)
 		if got := natstest.Must(fabric.Repair(ctx, admin, 0, dry))(t); !slices.Contains(got, want) {
 			t.Errorf("Repair with dry=%t has returned %v, want %v", dry, got, want)
 		}
 	}
+	checkAge(t, js, "after the repair", mailStreamName, 0)
 	checkAge(t, js, "after the repair", deadStreamName, 0)
 	nodetest.CheckNoViolations(t, f.Server)
 }

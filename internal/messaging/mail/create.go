@@ -38,7 +38,7 @@ func (s *Store) create(ctx context.Context, cfg jetstream.StreamConfig) (jetstre
 	}
 
 	want := cfg.MaxBytes
-	cfg.Metadata = map[string]string{chosenAgeKey: chosenAgeValue}
+	cfg.Metadata = map[string]string{ageMarkKey: markChosen}
 	if cfg.Name == s.mailName() {
 		cfg.MaxConsumers = MaxBoxes
 	}

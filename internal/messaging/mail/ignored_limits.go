@@ -18,7 +18,9 @@ type Limits struct {
 func (s *Store) warnOfStreamLimits(stored jetstream.StreamConfig) {
 	want, edit := s.cfg.Requested, "nats stream edit "+stored.Name
 	warnIfIgnored(s, "Quota", int64(want.Quota), stored.MaxMsgsPerSubject, edit)
-	warnIfIgnored(s, "Age", want.Age, stored.MaxAge, edit)
+	if _, isDue := s.dueAgeChange(stored); !isDue { // otherwise upgradeAgesAtOpen acts or warns
+		warnIfIgnored(s, "Age", want.Age, stored.MaxAge, edit)
+	}
 	if !OnHold(stored) {
 		warnIfIgnored(s, "Bytes", want.Bytes, stored.MaxBytes, edit)
 	}
