@@ -53,8 +53,10 @@ func (k Kind) FitsClass(class string) bool {
 	switch class {
 	case ClassPeer:
 		return k == KindSend || k.AwaitsReply() || k == KindMulti || k == KindFrame || k == KindLinked || k == KindLink || k == KindPart || k == KindProbe
-	case ClassCast, ClassTopic:
-		return k == KindVitals && class == ClassCast || k == KindBroadcast || k == KindRequest || k == KindMulti
+	case ClassCast:
+		return k == KindVitals || k == KindBroadcast || k == KindRequest || k == KindMulti
+	case ClassTopic:
+		return k == KindBroadcast || k == KindRequest
 	case ClassQueue:
 		return k == KindRequest
 	case ClassSignal:
