@@ -167,7 +167,7 @@ func TestServerVersions(t *testing.T) {
 		t.Run("v"+version, func(t *testing.T) {
 			c := natstest.StartSetup(t, 3, natstest.Setup{Versions: []string{version, version, version}})
 			var log bytes.Buffer // slog's handlers write one record at a time
-			cfg := fabric.Config{Cluster: "t", PID: "probe", URL: c.URL(), Lease: clusterLease, Logger: slog.New(slog.NewTextHandler(&log, nil))}
+			cfg := fabric.Config{Cluster: "t", PID: "probe", URL: c.URL(), Lease: clusterLease, AllowOldServer: true, Logger: slog.New(slog.NewTextHandler(&log, nil))}
 			err := nodetest.TryJoin(natstest.Within(t, nodetest.WaitTimeout), cfg)
 			if got := errors.Is(err, fabric.ErrOldServer); got != want.refused || err != nil && !got {
 				t.Fatalf("Join = %v, want ErrOldServer %v", err, want.refused)

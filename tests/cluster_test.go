@@ -44,7 +44,7 @@ type clusterWorkload struct {
 func newClusterWorkload(t *testing.T, c *natstest.Cluster) *clusterWorkload {
 	t.Helper()
 	cr := &clusterWorkload{t: t, failed: make(chan error, 64)}
-	cr.nodes = nodetest.JoinMany(t, c.URL(), 5, nodetest.WithLease(clusterLease))
+	cr.nodes = nodetest.JoinMany(t, c.URL(), 5, nodetest.WithLease(clusterLease), allowOldServer)
 	var ctx context.Context
 	ctx, cr.stop = context.WithCancel(t.Context())
 	t.Cleanup(func() { cr.stop(); cr.wg.Wait() })

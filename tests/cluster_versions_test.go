@@ -16,6 +16,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/ops/permission"
 )
 
+func allowOldServer(c *fabric.Config) { c.AllowOldServer = true }
+
 // TestFlawsOfServers: with real servers, doctor and the log of Join name the flaws of the table in internal/nats/conn. An
 // observer can delete the bucket if and only if they say so.
 func TestFlawsOfServers(t *testing.T) {
@@ -29,7 +31,7 @@ func TestFlawsOfServers(t *testing.T) {
 		t.Run("v"+version, func(t *testing.T) {
 			c := natstest.StartSetup(t, 1, natstest.Setup{Versions: []string{version}, Config: users})
 			var log bytes.Buffer
-			cfg := fabric.Config{Cluster: "t", PID: "a", URL: c.URL(), Logger: slog.New(slog.NewTextHandler(&log, nil))}
+			cfg := fabric.Config{Cluster: "t", PID: "a", URL: c.URL(), AllowOldServer: true, Logger: slog.New(slog.NewTextHandler(&log, nil))}
 			natstest.Check(t, nodetest.TryJoin(natstest.Within(t, nodetest.WaitTimeout), cfg))
 			doctor, _ := exec.CommandContext(t.Context(), fabricNode(t), "doctor", "-k", "t", "-s", c.URL(), "--nagios").Output()
 			_, critical, _ := strings.Cut(string(doctor), "\ncritical server: ")
@@ -61,7 +63,7 @@ func observerDeletes(t *testing.T, c *natstest.Cluster) bool {
 func TestHistoryOnOldServers(t *testing.T) {
 	natstest.Campaign(t)
 	c := natstest.StartSetup(t, 1, natstest.Setup{Versions: []string{"2.11.3"}})
-	nodetest.Join(t, c.URL(), "web-1")
+	nodetest.Join(t, c.URL(), "web-1", allowOldServer)
 	history := func(args ...string) (string, error) {
 		args = append([]string{"history", "-k", "t", "-s", c.URL()}, args...)
 		out, err := exec.CommandContext(t.Context(), fabricNode(t), args...).CombinedOutput()

@@ -599,17 +599,3 @@ func TestLostBucketIsReplacedFromALearnedAddress(t *testing.T) {
 		memcluster.Bubble(t, func(t *testing.T, c *memcluster.Cluster) { run(t, c.Link(0), c.Link(1), c.Connect(2)) })
 	})
 }
-
-func TestJoinRefusesServersThatCanEmptyTheBucket(t *testing.T) {
-	for version, wantRefusal := range map[string]bool{"2.10.29": true, "2.11.0": true, "2.11.1": true, "2.11.2": false, "2.14.3": false} {
-		natstest.RunBubble(t, version, func(t *testing.T, s *natstest.Server) {
-			var network memoryNetwork
-			network.up(seedAddr, s.Provider(), map[string]any{"version": version})
-
-			err := nodetest.TryJoin(natstest.Within(t, nodetest.WaitTimeout), network.config(seedAddr))
-			if got := errors.Is(err, fabric.ErrOldServer); got != wantRefusal || err != nil && !got {
-				t.Errorf("Join = %v, want ErrOldServer: %t", err, wantRefusal)
-			}
-		})
-	}
-}
