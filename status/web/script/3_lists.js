@@ -37,6 +37,7 @@ function listElements({ shown, button }, render, wrap) {
 function listButton(noun, text) {
   const button = el('button', 'more', text)
   button.dataset.list = noun
+  button.ariaExpanded = String(state.expanded.has(noun))
   return button
 }
 

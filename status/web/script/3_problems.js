@@ -106,6 +106,14 @@ function unreadItems(f) {
   })
 }
 
+// renderTab sets the tab's title and icon. A hidden tab gets no updates, so it turns neutral.
+function renderTab(f, style) {
+  const problems = rootCauses(f).length
+  const prefix = document.hidden ? '(paused) ' : style === 'is-away' ? '(offline) ' : problems ? `(${problems}) ` : ''
+  document.title = prefix + f.cluster
+  renderTabIcon(document.hidden ? 'is-empty' : style)
+}
+
 function renderTabIcon(style) {
   const color = { 'is-well': '%2316a06a', 'is-warn': '%23e0a030', 'is-bad': '%23d84040' }[style] ?? '%23888'
   const icon = `data:image/svg+xml,<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 8 8'><circle cx='4' cy='4' r='3' fill='${color}'/></svg>`
@@ -115,8 +123,7 @@ function renderTabIcon(style) {
 // renderProblems renders the header for the shown moment. The tab's title and icon are always about the present.
 function renderProblems() {
   const f = state.current, causes = rootCauses(f), current = currentHeadline(f, causes)
-  document.title = (current.style === 'is-away' ? '(offline) ' : causes.length ? `(${causes.length}) ` : '') + f.cluster
-  renderTabIcon(current.style)
+  renderTab(f, current.style)
 
   const { text, duration = '', style, details, listed, freshness } = state.pastTime ? pastHeadline(current) : current
   const selectedIsShown = shownFabric()?.members.some(m => m.pid === state.selected)

@@ -88,8 +88,15 @@ function indexGroup(group) {
   return el('div', '', groupTitle(group), ownerBar(segments), ariaHidden(scale))
 }
 
+// vacancyText says why an election has no leader.
+function vacancyText(e) {
+  if (!e.lease_ends) return needsLeader(e) ? 'no leader' : 'idle'
+  const left = Date.parse(e.lease_ends) - (state.pastTime ?? staleSince() ?? serverNow())
+  return `${e.lost} failed; its lease ends in ${formatDuration(left)}`
+}
+
 function leaderItem(e) {
-  const leader = e.pid ? memberLabel(e.pid) : el('span', needsLeader(e) ? 'nobody' : 'soft', needsLeader(e) ? 'no leader' : 'idle')
+  const leader = e.pid ? memberLabel(e.pid) : el('span', needsLeader(e) ? 'nobody' : 'soft', vacancyText(e))
   return keyed(el('li', '', el('span', '', e.name), leader, el('span', 'soft', formatAge(e.since ?? e.ended))), e.name)
 }
 

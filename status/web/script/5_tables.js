@@ -136,7 +136,7 @@ function renderLocks(f) {
   })
   const holder = h => [memberLabel(h.pid), h.revoked ? el('span', 'soft', 'revoked') : '']
   const row = l => keyed(el('tr', '',
-    td('lock', withProps(isolated(l.name), { title: escapeControls(l.name) })),
+    td('lock', isolated(l.name)),
     td('', el('span', 'seats', ...l.holders.flatMap(holder), l.limit > 1 ? el('span', 'soft', `${l.held} of ${l.limit}`) : '')),
     td('wide tight', formatAge(l.holders[0]?.since)),
     td('num', formatNumber(l.waiting)),
@@ -182,7 +182,7 @@ function memberRow(m) {
 }
 
 function departureRow(d) {
-  const text = (d.failed ? 'failed' : 'left') + (d.time ? ' at ' + formatTime(d.time) : '') +
+  const text = (d.failed ? 'failed' : d.removed ? 'removed' : 'left') + (d.time ? ' at ' + formatTime(d.time) : '') +
     (d.replaced_by ? ', and was replaced by ' + d.replaced_by : d.reason ? ': ' + d.reason : '')
   return keyed(el('tr', 'gone',
     td('', el('span', 'pid', el('span', '', d.pid))),

@@ -1,9 +1,12 @@
 // Fetching the parts that the server does not send by itself, and going back in time.
 
+// fetchTimeout is longer than the server takes to give up on NATS, so it ends only requests to a frozen server.
+const fetchTimeout = 10e3
+
 // fetchPart returns a part with the JSON at a path, or with the reason why that is not available.
 async function fetchPart(path) {
   try {
-    const response = await fetch(path)
+    const response = await fetch(path, { signal: AbortSignal.timeout(fetchTimeout) })
     if (response.ok) return { value: await response.json() }
     // A proxy's error is a whole page of HTML, and its 404 says nothing about the history.
     const isOurs = response.headers.get('Content-Type')?.startsWith('text/plain')

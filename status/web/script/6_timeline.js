@@ -29,6 +29,7 @@ function leaderPeriods(election, from, to) {
   const end = pid && current && !current.pid && current.ended ? Math.max(start, Math.min(Date.parse(current.ended), knownTo)) : knownTo
   periods.push({ pid, from: start, to: end })
   if (end < knownTo) periods.push({ pid: null, from: end, to: knownTo })
+  if (!needsLeader(election) && periods.at(-1).pid === null) periods.pop() // it is idle, which is no gap
   if (knownTo < to) periods.push({ pid: undefined, from: knownTo, to })
   return periods.filter(p => p.pid !== null || events.length || election.term)
 }
@@ -78,7 +79,9 @@ function renderTimeline() {
   const addRow = (key, label, content) => cells.push(keyed(el('span', '', label), 'name ' + key), keyed(ariaHidden(content), 'track ' + key))
 
   const changed = new Set(state.history.events.filter(e => e.type === 'leader').map(e => e.name))
-  const elections = serviceElections(state.current).filter(needsLeader).sort((a, b) => changed.has(b.name) - changed.has(a.name))
+  const wasLed = e => Date.parse(e.ended) > Math.max(axis.from, state.history.from) && changed.has(e.name)
+  const elections = serviceElections(state.current).filter(e => needsLeader(e) || wasLed(e))
+    .sort((a, b) => needsLeader(b) - needsLeader(a) || changed.has(b.name) - changed.has(a.name))
   const shown = state.expanded.has('tracks') ? elections : elections.slice(0, maxTimelineElections)
   for (const e of shown) addRow('of ' + e.name, withProps(el('span', '', e.name), { title: e.name }), el('div', 'track', ...leaderTrack(e, axis)))
   addRow('members', 'members', el('div', 'track', ...memberTrack(axis)))
@@ -95,7 +98,7 @@ function renderTimeline() {
 
   const at = state.pastTime ?? axis.to
   const leaders = shown.map(e => {
-    const pid = leaderPeriods(e, axis.from, axis.to).findLast(p => p.from <= at)?.pid
+    const period = leaderPeriods(e, axis.from, axis.to).findLast(p => p.from <= at), pid = period?.to < at ? null : period?.pid
     return pid === undefined ? '' : `, ${e.name}: ${pid ?? 'no leader'}`
   })
   const position = state.pastTime ? `at ${formatTime(at, true)}${leaders.join('')}` : 'now'
@@ -123,11 +126,13 @@ function renderLog() {
   const from = (state.pastTime ? state.timelineEnd : serverNow()) - hour
   const events = collapseBursts(state.history.events.filter(e => e.type !== 'balanced' && eventTime(e) > from)).reverse()
   const start = state.pastTime ? Math.max(0, events.findIndex(e => eventTime(e) <= state.pastTime) - 2) : 0
-  const items = events.slice(start, start + maxLogLines).map(e => keyed(
+  const expanded = state.expanded.has('events')
+  const items = events.slice(start, expanded ? Infinity : start + maxLogLines).map(e => keyed(
     el('li', state.pastTime && eventTime(e) > state.pastTime ? 'later' : '', el('time', '', formatTime(e.time, true)), el('span', '', e.text)),
     [e.time, e.type, e.pid, e.name].join(' ')))
   const older = events.length - start - maxLogLines
-  const note = older > 0 ? `and ${plural(older, 'earlier event')}` : items.length ? '' : 'no events'
+  const toggle = () => listButton('events', expanded ? 'Show fewer events' : `Show ${plural(older, 'earlier event')}`)
+  const note = older > 0 ? toggle() : items.length ? '' : 'no events'
   if (note) items.push(keyed(el('li', '', el('span', ''), el('span', 'soft', note)), 'note'))
   patchChildren($('log'), items)
 }

@@ -96,7 +96,8 @@ document.addEventListener('click', event => {
 })
 
 document.addEventListener('keydown', event => {
-  if (event.key !== 'Escape') return
+  const clearsSearch = event.target === $('find') && $('find').value
+  if (event.key !== 'Escape' || clearsSearch) return
   if (state.selected) toggleSelection(state.selected)
   else rewindTo(0)
 })
@@ -167,7 +168,11 @@ function handleDisconnect() {
   scheduleRender()
 }
 
-document.addEventListener('visibilitychange', () => document.hidden ? disconnect() : connect())
+document.addEventListener('visibilitychange', () => {
+  if (!document.hidden) return connect()
+  disconnect()
+  if (state.current) renderProblems() // a hidden tab gets no animation frame
+})
 
 // Every second, detect a dead connection and advance the clock. A full redraw to update the ages is needed less often.
 setInterval(() => {
