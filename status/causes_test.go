@@ -91,7 +91,7 @@ func TestOutages(t *testing.T) {
 			func(s *natstest.Server, _ *natstest.Link) func() {
 				return s.Intercept("$KV.fab_shop_production.>", func([]byte) []byte { return nil })
 			},
-			"NATS does not accept writes: its disk is full or faulty", "NATS did not accept writes, as with a full disk",
+			"NATS does not accept writes: its disk is full or faulty", "NATS did not accept writes, as with a frozen server or a full disk",
 		},
 		"limit": {
 			func(s *natstest.Server, _ *natstest.Link) func() {

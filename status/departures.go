@@ -69,6 +69,21 @@ func (s *snapshot) leaderDeparture(pid string, inc uint64) Departure {
 	return d
 }
 
+// earlyFailure returns when the failure of an incarnation was detected, and when its lease ends. It
+// reports false unless the list of members has dropped the incarnation while that lease lasts.
+func (s *snapshot) earlyFailure(pid string, inc uint64) (detected, leaseEnds time.Time, ok bool) {
+	if s.past || s.listed(&roster.Member{PID: pid, Inc: inc}) {
+		return time.Time{}, time.Time{}, false
+	}
+	onEvidence := func(d roster.Departure) bool { return d.Inc == inc && d.PID == pid && d.Failed && d.By != 0 }
+	if !slices.ContainsFunc(s.members.Gone, onEvidence) {
+		return time.Time{}, time.Time{}, false
+	}
+
+	session, alive := lease.Alive(s.claims[pid], s.sessions[pid], s.now)
+	return s.viewStored, session.Ends(s.sessions[pid]).UTC(), alive && session.Inc == inc
+}
+
 // departure returns when and how an incarnation ended, as far as its PID's newest records show.
 func (s *snapshot) departure(pid string, inc uint64, by roster.Sign, host string) Departure {
 	d := Departure{PID: fabric.PID(pid), Incarnation: inc, Host: host, Failed: true, Reason: cmp.Or(failureReasons[by], failureReasons[0])}
@@ -84,17 +99,18 @@ func (s *snapshot) departure(pid string, inc uint64, by roster.Sign, host string
 	case !r.Held():
 		d.Time, d.Failed = earliest(r.Until, e.Stored), !r.Left()
 		d.Failure = failureOf(pid, r.Failure)
-		d.life = lifetime{joined: r.Joined, renewed: r.Renewed, endRev: e.Rev}
+		d.life = lifetime{joined: r.Joined, renewed: r.Renewed, endRev: e.Rev, work: r.Work}
 		if r.Left() || !r.Until.IsZero() && !r.Quiet { // in other records, Host is that of the process that recorded the failure
 			d.Host = cmp.Or(host, r.Host)
 		}
 	case dropped == nil && session.Inc == inc: // the failure has not been recorded yet
 		d.Time, d.Host = earliest(session.Ends(s.sessions[pid]), s.now), session.Host
-		d.life = lifetime{joined: session.Since, renewed: s.sessions[pid].Stored}
+		d.life = lifetime{joined: session.Since, renewed: s.sessions[pid].Stored, work: session.Work}
 	case e.Rev == inc: // the session has expired, which happens a minute after its last renewal
 		d.Time, d.Host = earliest(s.written.Add(fabric.DefaultLease), s.now.Add(fabric.DefaultLease-time.Minute)), r.Host
 	}
 	d.Time = d.Time.UTC()
+	d.Removed = foreign == nil && r.Removed && r.Inc == inc
 	if !d.Failed {
 		d.Reason = ""
 	}

@@ -83,3 +83,37 @@ func TestRunIsJudgedByItsOwnProcess(t *testing.T) {
 		}
 	})
 }
+
+// Until its lease ends, a leader whose crash was detected early still has the claim.
+func TestEarlyDetectedLeaderHasOneAnswer(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		c := newTestFabric(t, s)
+		c.start("standby", noRole)
+		c.start("leader", candidateOf("billing"))
+		candidateOf("billing")(t, c.members["standby"])
+		killed := time.Now()
+		c.kill("leader")
+		c.members["standby"].Request(t.Context(), "leader", nil) // it finds no responder, which reveals the failure
+		time.Sleep(3 * time.Second)
+
+		now := c.read(c.connectionOnlyConfig())
+		const want = `^leader failed.* > billing has no leader: leader failed, and its lease ends in \d+s$`
+		if got := formatProblems(now); !matches(want, got) {
+			t.Errorf("the problems are %q, want %q", got, want)
+		}
+		for when, f := range map[string]*status.Fabric{"now": now, "in the past view": c.at(now.Time)} {
+			if e := f.Elections[0]; e.PID != "" || e.Lost != "leader" {
+				t.Errorf("%s, the election is %s, want it lost by leader", when, text(t, e))
+			}
+		}
+		if got := c.formatEvents(killed); !matches("billing has no leader: leader failed$", got) {
+			t.Errorf("the history is %q, want billing without a leader", got)
+		}
+
+		time.Sleep(time.Until(now.Elections[0].LeaseEnds) + time.Second)
+		if e := c.read(c.connectionOnlyConfig()).Elections[0]; e.PID != "standby" || !e.LeaseEnds.IsZero() {
+			t.Errorf("after the lease, the election is %s, want standby as its leader", text(t, e))
+		}
+	})
+}

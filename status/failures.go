@@ -53,7 +53,7 @@ func (s *snapshot) addTermFailure(e *Election, v electionRecord) {
 		return
 	}
 	e.Service = v.claim.Service
-	e.vacant = e.PID == "" && s.now.Sub(e.Ended) >= successorTimeout
+	e.vacant = e.PID == "" && e.LeaseEnds.IsZero() && s.now.Sub(e.Ended) >= successorTimeout
 
 	f, age := v.claim.LastFailure(), s.now.Sub(v.entry.Stored)
 	crashedEarly := e.Service && e.PID == "" // a stable term would have removed the failure
@@ -91,9 +91,9 @@ func (f *Fabric) checkFailedTerms(e Election) {
 		f.addProblem(CodeLeaderFailing, p, details, "%s has lost %d leaders in a row; the last, %s, reported no error: "+
 			"its host or process crashed, or it could not reach NATS", e.Name, x.Count, x.PID)
 	case x.Count >= lease.FailureThreshold:
-		f.addProblem(CodeLeaderFailing, p, details, "the leaders of %s have failed %d times in a row, last %s: %s", e.Name, x.Count, x.PID, x.Text)
+		f.addProblem(CodeLeaderFailing, p, details, "the leaders of %s have failed %d times in a row, last %s: %s", e.Name, x.Count, x.PID, errorText(x.Text))
 	case e.failedLast && !e.Service:
-		f.addProblem(CodeLeaderFailing, p, details, "the last leader of %s, %s, has failed: %s", e.Name, x.PID, x.Text)
+		f.addProblem(CodeLeaderFailing, p, details, "the last leader of %s, %s, has failed: %s", e.Name, x.PID, errorText(x.Text))
 	}
 }
 
@@ -121,7 +121,7 @@ func (f *Fabric) checkFailures() {
 
 func (f *Fabric) addWorkProblem(x *Failure, host string) {
 	p := Problem{Severity: Warning, PID: x.PID, Group: x.Group, Fix: "read the log of " + string(x.PID) + onHost(host) + ", and fix the cause"}
-	f.addProblem(CodeWorkFailing, p, f.command("history %s", x.PID), "%s keeps failing: %s", x.subject(), x.Text)
+	f.addProblem(CodeWorkFailing, p, f.command("history %s", x.PID), "%s keeps failing: %s", x.subject(), errorText(x.Text))
 }
 
 // subject names the work that has failed, for a sentence.

@@ -99,7 +99,7 @@ func (b *historyBuilder) emitDeparture(pid string, inc uint64, g leaseGap, reaso
 	}
 	m, listed := b.members.Find(pid)
 	listed = listed && m.Inc == inc
-	if listed {
+	if listed && !lease.IsRemoval(m.Meta) { // the removal has had its event
 		e.Host = m.Host
 		b.emit(e)
 	}
@@ -221,32 +221,36 @@ func (b *historyBuilder) applyLapse(p kv.Past) {
 	b.emitLapse(r.PID, r.Inc, g, led)
 }
 
-// lapseReasons describe why a process had no lease.
-var lapseReasons = map[kv.Trouble]string{
-	kv.NoTrouble:  "the process or the server was paused",
-	kv.Away:       "no connection to NATS",
-	kv.Unanswered: "NATS did not accept writes, as with a full disk",
-	kv.NoRoom:     "JetStream had reached a storage limit",
-	kv.Denied:     "NATS denied the writes",
-	kv.Unserved:   "the bucket was missing, or NATS had no quorum",
-}
-
-// emitLapse emits a Lapsed event. It merges lapses that overlap and have the same reason into one event.
+// emitLapse emits a Lapsed event. It merges overlapping lapses into one event, if they have the same
+// reason or belong to one outage.
 func (b *historyBuilder) emitLapse(pid string, inc uint64, g leaseGap, led string) {
 	e := Event{Type: Lapsed, Time: g.from, Until: g.to, PID: fabric.PID(pid), Incarnation: inc, Reason: lapseReasons[g.why], led: led}
 	e.Lapse = &Lapse{Members: []fabric.PID{e.PID}}
-	for _, o := range b.retract(func(o Event) bool {
-		return o.Type == Lapsed && o.Reason == e.Reason && o.PID != e.PID && (g.to.IsZero() || o.Time.Before(g.to)) && (o.Until.IsZero() || g.from.Before(o.Until))
-	}) {
+	if g.resumed { // nobody could end this lease, so the fault was not this member's alone
+		e.symptoms = symptomOf(g.why)
+	}
+
+	belongsWithE := func(o Event) bool {
+		overlaps := (g.to.IsZero() || o.Time.Before(g.to)) && (o.Until.IsZero() || g.from.Before(o.Until))
+		oneOutage := e.symptoms != outageSymptoms{} && o.symptoms != outageSymptoms{}
+		return o.Type == Lapsed && o.PID != e.PID && overlaps && (o.Reason == e.Reason || oneOutage)
+	}
+	for _, o := range b.retract(belongsWithE) {
 		o.Lapse = &Lapse{Members: append(o.Lapse.Members, e.Lapse.Members...)}
 		o.Time, o.Until, o.led = earliest(o.Time, e.Time), newest(o.Until, e.Until), o.led+e.led
+		o.symptoms = o.symptoms.plus(e.symptoms)
 		e = o
 	}
+	cause := e.symptoms.cause()
+	if cause != kv.NoTrouble {
+		e.Reason = lapseReasons[cause]
+	}
+
 	who, why := string(e.PID), e.Reason
 	if n := len(e.Lapse.Members); n > 1 {
 		who = fmt.Sprintf("%d members", n)
 	}
-	if g.why == kv.Away && g.resumed && len(e.Lapse.Members) >= len(b.members.Members) {
+	if cause == kv.Away && len(e.Lapse.Members) >= len(b.members.Members) {
 		why = "NATS was unreachable"
 	}
 	e.Text = fmt.Sprintf("%s had no lease for %s: %s", who, span(e.Until.Sub(e.Time)), why)

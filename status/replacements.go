@@ -1,19 +1,23 @@
 package status
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
 	"github.com/natsfabric/natsfabric/internal/coordination/record/electionrecord"
 	"github.com/natsfabric/natsfabric/internal/coordination/roster"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // A pod that is killed comes back under a new PID, so waiting for the old PID to rejoin would keep its warning for an hour.
-// A failed member therefore counts as replaced when its work has been taken over, and another member has joined the same
-// groups since it was last known to be alive. Each new member replaces only one failed member.
+// A failed member therefore counts as replaced when its work has been taken over, and a member that
+// does the same work has joined since it was last known to be alive. Each new member replaces only
+// one failed member.
 
 // detectionDelay is about how long it takes to confirm a failure that a new member has noticed.
 const detectionDelay = 2 * time.Second
@@ -24,6 +28,7 @@ type lifetime struct {
 	renewed time.Time // its last renewal, on the server's clock; zero if unknown
 	endRev  uint64    // the revision at which its end was recorded; 0 if it has not been
 	groups  string    // see snapshot.groupsByInc
+	work    string    // see lease.SessionRecord.Work; empty if unknown
 }
 
 // groupsByInc returns the names of the balance groups that each incarnation is or recently was in, joined by spaces.
@@ -64,6 +69,43 @@ type successor struct {
 	inc    uint64
 	joined time.Time
 	groups string
+	work   string // empty if unknown
+}
+
+// mayBeReplaced reports whether d is a failure that is recent enough to look for its replacement.
+func (f *Fabric) mayBeReplaced(d *Departure) bool {
+	return d.Failed && f.Time.Sub(d.Time) < failureWarningTTL
+}
+
+// addSuccessorsWork reads what the members do that may have replaced a failed member. Without a
+// recent failure, it makes no request.
+func (r *reader) addSuccessorsWork(ctx context.Context, f *Fabric) error {
+	var keys []string
+	for _, m := range f.Members {
+		s := f.successorOf(m)
+		mayReplace := func(d Departure) bool {
+			return f.mayBeReplaced(&d) && d.life.work != "" && s.groups == d.life.groups && f.joinedAfter(s, &d)
+		}
+		if slices.ContainsFunc(f.Gone, mayReplace) {
+			keys = append(keys, bucketkey.Session(string(m.PID)))
+		}
+	}
+	if len(keys) == 0 {
+		return nil
+	}
+
+	sessions, err := r.bucket.Bulk().Get(ctx, keys, bucketkey.AllSessions)
+	f.workByInc = map[uint64]string{}
+	for _, e := range sessions {
+		if session, err := lease.ParseSession(e); err == nil {
+			f.workByInc[session.Inc] = session.Work
+		}
+	}
+	return err
+}
+
+func (f *Fabric) successorOf(m Member) successor {
+	return successor{pid: m.PID, inc: m.Incarnation, joined: m.Since, groups: f.groupsByInc[m.Incarnation], work: f.workByInc[m.Incarnation]}
 }
 
 // markReplaced sets ReplacedBy in f.Gone.
@@ -73,19 +115,21 @@ func (f *Fabric) markReplaced() {
 	}
 	var free []successor
 	for _, m := range f.Members {
-		free = append(free, successor{m.PID, m.Incarnation, m.Since, f.groupsByInc[m.Incarnation]})
+		free = append(free, f.successorOf(m))
 	}
 	for _, d := range f.Gone {
-		free = append(free, successor{d.PID, d.Incarnation, d.life.joined, d.life.groups})
+		if !d.Removed {
+			free = append(free, successor{pid: d.PID, inc: d.Incarnation, joined: d.life.joined, groups: d.life.groups, work: d.life.work})
+		}
 	}
 	free = slices.DeleteFunc(free, func(s successor) bool { return isSlotCommand(s.pid) })
 	// Gone is sorted newest first. The newest failure has the fewest possible successors, so it chooses first.
 	for i := range f.Gone {
 		d := &f.Gone[i]
-		if !d.Failed || !f.workTakenOver(d) {
+		if !f.mayBeReplaced(d) || !f.workTakenOver(d) {
 			continue
 		}
-		at := slices.IndexFunc(free, func(s successor) bool { return f.canReplace(s, d) })
+		at := slices.IndexFunc(free, func(s successor) bool { return f.doesSameWork(s, d) && f.joinedAfter(s, d) })
 		if at >= 0 {
 			d.ReplacedBy = free[at].pid
 			free = slices.Delete(free, at, at+1)
@@ -93,16 +137,36 @@ func (f *Fabric) markReplaced() {
 	}
 }
 
-// canReplace reports whether s has joined the groups of d since d was last known to be alive.
-func (f *Fabric) canReplace(s successor, d *Departure) bool {
-	if s.inc <= d.Incarnation || s.groups != d.life.groups {
+// doesSameWork reports whether s is known to do what d did.
+func (f *Fabric) doesSameWork(s successor, d *Departure) bool {
+	switch {
+	case s.groups != d.life.groups:
+		return false
+	case s.work != "" && d.life.work != "":
+		return s.work == d.life.work
+	case f.isFromBackup(d): // a backup has no sessions, and after a restore every program starts again
+		return true
+	}
+	// The work is unknown before a process's first renewal, once its session has expired, and for
+	// processes of 0.22.0. Only a common group is evidence then.
+	return s.groups != ""
+}
+
+// isFromBackup reports whether a restore has copied d into the bucket, and d has not run since.
+func (f *Fabric) isFromBackup(d *Departure) bool {
+	return d.Incarnation < f.origin.firstRev && d.life.renewed.IsZero()
+}
+
+// joinedAfter reports whether s has joined since d was last known to be alive.
+func (f *Fabric) joinedAfter(s successor, d *Departure) bool {
+	if s.inc <= d.Incarnation {
 		return false
 	}
 
 	// A member of a backup has never renewed its lease in this bucket. Its failure is dated when
 	// the first new members record it, but it was gone before any of them joined. One that returns
 	// under its PID only takes its own place.
-	if d.Incarnation < f.origin.firstRev && d.life.renewed.IsZero() {
+	if f.isFromBackup(d) {
 		return s.inc >= f.origin.firstRev && !f.origin.earlierPIDs[s.pid]
 	}
 	return s.joined.After(d.lastAlive()) || d.life.endRev > 0 && s.inc > d.life.endRev

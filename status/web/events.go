@@ -326,7 +326,11 @@ func (p *Page) serveText(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s%s\n", m.PID, stripControls(m.Host), strings.Join(m.Leads, ", "), strings.Join(holds, ", "), silent)
 	}
 	for _, d := range f.Gone {
-		fmt.Fprintf(t, "%s\t%s\t%s\n", d.PID, stripControls(d.Host), cmp.Or(stripControls(d.Reason), "left"))
+		how := cmp.Or(stripControls(d.Reason), "left")
+		if d.Removed {
+			how = "removed"
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\n", d.PID, stripControls(d.Host), how)
 	}
 }
 

@@ -162,6 +162,7 @@ func (s *Session) markDead(ctx context.Context, pid string, inc uint64, last, gu
 	if dead, err := ParseSession(last); err == nil && dead.Inc == inc {
 		r.Host = dead.Host
 		r.Joined = dead.Since
+		r.Work = dead.Work
 		r.Renewed = last.Stored.UTC()
 	}
 	_, err := s.b.Put(ctx, kv.Write{Key: r.Key, Value: encode(r), GuardKey: guard.Key, GuardRev: guard.Rev, TTL: deadPIDTTL})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
 // A Claim is something that only one session at a time may hold, such as an election or the coordination of
@@ -159,6 +160,11 @@ func (c *Claim) AcquireBy(ctx context.Context, p Policy) (*Grant, error) {
 	}
 	if err := p.check(c.key); err != nil {
 		return nil, err
+	}
+	// A job or a single try may run on any one of several equal processes, so it tells none apart.
+	name, isElection := bucketkey.ElectionOf(c.key)
+	if isElection && !p.NoWait && p.Job == nil {
+		c.s.ReportWork("election", name)
 	}
 	defer c.countAcquisition()()
 	ctx, cancel := context.WithCancelCause(ctx)

@@ -35,6 +35,7 @@ func (s *Session) writeLeft(ctx context.Context, inc uint64) error {
 	r := PIDRecord{
 		Key: bucketkey.PIDClaim(s.cfg.PID), State: stateLeft, PID: s.cfg.PID, Inc: inc,
 		Host: s.cfg.Host, Since: time.Now().UTC(), Failure: s.failures.leaveFailure(), Proc: s.processID, Nonce: nuid.Next(),
+		Removed: IsRemoval(s.cfg.Meta),
 	}
 	return s.writeRelease(ctx, r.Key, inc, encode(r), leftPIDTTL)
 }

@@ -48,6 +48,10 @@ type PIDRecord struct {
 	// server's. Package status uses them to find the member that replaced it.
 	Joined  time.Time `json:"joined,omitzero"`
 	Renewed time.Time `json:"renewed,omitzero"`
+	// Work repeats that of a dead incarnation's session, which expires sooner than this record.
+	Work string `json:"work,omitempty"`
+	// Removed is set if the process that has left only removed a failed member: see [RemovalMeta].
+	Removed bool `json:"removed,omitempty"`
 	// Failure is set if the process has left because its program had failed.
 	Failure *Failure `json:"failure,omitempty"`
 	Proc    string   `json:"proc"`
@@ -93,6 +97,9 @@ type SessionRecord struct {
 	// Level is the highest protocol level that the process supports. Version is its release, if known.
 	Level   int    `json:"level,omitempty"`
 	Version string `json:"version,omitempty"`
+	// Work is equal for processes that do the same work: see workDigest. It is empty in the first
+	// record, which the process writes before it starts any work, and for a guest.
+	Work string `json:"work,omitempty"`
 	// More has the fields that the members' coordinator copies into the view without reading them, so that it
 	// need not know them: see [Report].
 	More json.RawMessage `json:"more,omitempty"`
@@ -113,6 +120,7 @@ const (
 	maxMetaRead = 3 * MaxMeta
 	maxHost     = 255
 	maxMore     = 256
+	maxWork     = 64
 )
 
 // withinLimits reports whether r is within these limits, as every record that the fabric writes is.
@@ -121,7 +129,7 @@ func (r SessionRecord) withinLimits() bool {
 	for k, v := range r.Meta {
 		size += len(k) + len(v)
 	}
-	return size <= maxMetaRead && len(r.Host) <= maxHost && len(r.More) <= maxMore
+	return size <= maxMetaRead && len(r.Host) <= maxHost && len(r.More) <= maxMore && len(r.Work) <= maxWork
 }
 
 // A ClaimRecord says which incarnation of which PID holds a claim, or held it last.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/base/pause"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
 	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/status"
 )
@@ -266,7 +267,7 @@ func diffEvents(before, now *status.Fabric) (events []status.Event) {
 	was := map[string]uint64{}
 	for _, m := range before.Members {
 		was[string(m.PID)] = m.Incarnation
-		if incarnations[string(m.PID)] == m.Incarnation {
+		if incarnations[string(m.PID)] == m.Incarnation || lease.IsRemoval(m.Meta) {
 			continue
 		}
 		e := status.Event{PID: m.PID, Incarnation: m.Incarnation, Host: m.Host}
@@ -280,8 +281,14 @@ func diffEvents(before, now *status.Fabric) (events []status.Event) {
 		}
 	}
 	for _, m := range now.Members {
-		if was[string(m.PID)] != m.Incarnation {
+		if was[string(m.PID)] != m.Incarnation && !lease.IsRemoval(m.Meta) {
 			add(status.Joined, status.Event{PID: m.PID, Incarnation: m.Incarnation, Host: m.Host}, "%s joined on %s", m.PID, m.Host)
+		}
+	}
+	for _, d := range now.Gone {
+		known := func(o status.Departure) bool { return o.Removed && o.Incarnation == d.Incarnation }
+		if d.Removed && !slices.ContainsFunc(before.Gone, known) {
+			add(status.Removed, status.Event{PID: d.PID}, "%s was removed", d.PID)
 		}
 	}
 	led := map[string]status.Election{}

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
 	"github.com/natsfabric/natsfabric/status"
 )
 
@@ -40,5 +41,18 @@ func TestPastSnapshotHasNoJobsOfAnotherMoment(t *testing.T) {
 	f, err := w.At(t.Context(), time.Unix(2, 0))
 	if err != nil || len(f.Jobs) != 0 {
 		t.Errorf("At = %+v, %v, want no jobs", f, err)
+	}
+}
+
+// Without a recorder, a snapshot may or may not catch the process that removes a member.
+func TestRemovalIsOneEvent(t *testing.T) {
+	failed := &status.Fabric{Gone: []status.Departure{{PID: "web-1", Incarnation: 1, Failed: true}}}
+	removing := &status.Fabric{Members: []status.Member{{PID: "web-1", Incarnation: 2, Meta: lease.RemovalMeta()}}}
+	removed := &status.Fabric{Gone: []status.Departure{{PID: "web-1", Incarnation: 2, Removed: true}}}
+	for _, snapshots := range [][]*status.Fabric{{failed, removed, removed}, {failed, removing, removed}} {
+		events := append(diffEvents(snapshots[0], snapshots[1]), diffEvents(snapshots[1], snapshots[2])...)
+		if len(events) != 1 || events[0].Text != "web-1 was removed" {
+			t.Errorf("the events are %+v, want only the removal", events)
+		}
 	}
 }

@@ -35,7 +35,7 @@ func TestTopShowsCountsAndCommandsInFull(t *testing.T) {
 func TestTopOmitsFailedMembers(t *testing.T) {
 	got := topScreen(t, &status.Fabric{
 		Gone:      []status.Departure{{PID: "crashed", Failed: true, Time: time.Now()}},
-		Elections: []status.Election{{Name: "billing", PID: "crashed", Since: time.Now().Add(-7 * time.Hour)}},
+		Elections: []status.Election{{Name: "billing", Lost: "crashed", Ended: time.Now()}},
 		Groups: []status.Group{{Name: "sites", Total: 6, Held: 6, Members: []status.Holder{
 			{PID: "a", Count: 4, Indices: "0-3"}, {PID: "crashed", Count: 2, Indices: "4-5"},
 		}}},
@@ -43,9 +43,6 @@ func TestTopOmitsFailedMembers(t *testing.T) {
 
 	if !strings.Contains(got, "×    4/6\n") {
 		t.Errorf("top shows\n%s\nwant 4/6 after a gap in the bar", got)
-	}
-	if strings.Contains(got, "7h") {
-		t.Errorf("top shows\n%s\nwant no age of a term", got)
 	}
 }
 

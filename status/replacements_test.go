@@ -1,0 +1,79 @@
+package status_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/status"
+)
+
+// A role starts one kind of work on a node.
+type role func(*testing.T, *fabric.Node)
+
+func candidateOf(name string) role {
+	return func(t *testing.T, n *fabric.Node) {
+		go electionOf(t, n, name).Lead(n.Context(), func(ctx context.Context, _ *election.Term) error { <-ctx.Done(); return nil })
+	}
+}
+
+func serverOf(name string) role {
+	return func(_ *testing.T, n *fabric.Node) {
+		go n.Serve(n.Context(), name, 1, func(context.Context, *fabric.Message) ([]byte, error) { return nil, nil })
+	}
+}
+
+func noRole(*testing.T, *fabric.Node) {}
+
+// start joins a member that is in no group, and returns when its session states its work.
+func (c *testFabric) start(pid fabric.PID, r role) {
+	c.t.Helper()
+	c.conns[pid] = c.s.Connect()
+	c.members[pid] = natstest.Must(fabric.Join(c.t.Context(), fabric.Config{Cluster: "shop", PID: pid, Conn: c.conns[pid]}))(c.t)
+	r(c.t, c.members[pid])
+	time.Sleep(fabric.DefaultLease / 2)
+}
+
+func TestOnlyTheSameWorkReplacesAMember(t *testing.T) {
+	natstest.Medium(t)
+	for name, tt := range map[string]struct{ same, other role }{
+		"a standby, and a candidate of another election": {same: candidateOf("mailer"), other: candidateOf("reports")},
+		"a standby, and a member without work":           {same: candidateOf("mailer"), other: noRole},
+		"a member without work, and a candidate":         {same: noRole, other: candidateOf("reports")},
+		"the members of two services":                    {same: serverOf("resize"), other: serverOf("search")},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			c := newTestFabric(t, s)
+			c.start("first", tt.same)
+			c.start("crashed", tt.same)
+			c.kill("crashed")
+
+			c.start("unrelated", tt.other)
+			time.Sleep(fabric.DefaultLease)
+			wantCodes(c, "with an unrelated member", status.CodeMemberFailed)
+
+			c.start("successor", tt.same)
+			if got := wantCodes(c, "with a successor").Gone[0].ReplacedBy; got != "successor" {
+				t.Errorf("ReplacedBy = %q, want successor", got)
+			}
+		})
+	}
+}
+
+// A process writes its first session before it starts any work, so that session is no evidence.
+func TestNewMemberReplacesNobodyBeforeItsWorkIsKnown(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		c := newTestFabric(t, s)
+		c.start("first", noRole)
+		c.start("crashed", noRole)
+		c.kill("crashed")
+		time.Sleep(2 * fabric.DefaultLease)
+
+		candidateOf("reports")(t, join(t, s.Link(), "unrelated"))
+		wantCodes(c, "before its first renewal", status.CodeMemberFailed)
+	})
+}
