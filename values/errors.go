@@ -1,6 +1,11 @@
 package values
 
-import "errors"
+import (
+	"errors"
+	"fmt"
+
+	"github.com/natsfabric/natsfabric/fabric"
+)
 
 // Errors that callers branch on with errors.Is.
 var (
@@ -17,8 +22,16 @@ var (
 	ErrFull = errors.New("values: no room")
 )
 
+// errSharedToken refuses the first deletion, because the fault would otherwise show only when the
+// set has freed 4,096 keys: their highest token then locks out the holders of other partitions.
+var errSharedToken = fmt.Errorf("%w: a key cannot be deleted under the token of a partition or an index, "+
+	"because it would later fence out the holders of others; keep such data in Task.Put, or in a consumer group's state", fabric.ErrConfig)
+
 // errFreeing means that a write must be retried when the deleted keys of its set have expired.
 var errFreeing = errors.New("the set is full, and its deleted keys are being freed")
+
+// errFencing means that a fenced read must be retried, because another one is storing its token.
+var errFencing = errors.New("another read is storing its token in the key")
 
 // errChanged means that a key has changed between its read and the confirmation of the leader.
 var errChanged = errors.New("the key has just changed")

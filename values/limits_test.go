@@ -16,6 +16,7 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 	"github.com/natsfabric/natsfabric/values"
 )
 
@@ -146,7 +147,8 @@ func TestFullSetFreesItsDeletedKeys(t *testing.T) {
 	natstest.Long(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, b := open(t, s, "a"), open(t, s, "b")
-		if got := len(fill(t, a, "k", 1)); got != values.MaxKeys {
+		put(t, a, "db:5432", "keys of both stored forms count")
+		if got := 1 + len(fill(t, a, "k", 1)); got != values.MaxKeys {
 			t.Fatalf("the set took %d keys, want %d", got, values.MaxKeys)
 		}
 		began := time.Now()
@@ -157,7 +159,10 @@ func TestFullSetFreesItsDeletedKeys(t *testing.T) {
 		put(t, a, "k0", "a key that exists can still change")
 
 		natstest.Check(t, b.Delete(t.Context(), "k1"))
+		natstest.Check(t, b.Delete(t.Context(), "db:5432"))
 		put(t, a, "further", "1")
+		put(t, a, "further:2", "the records of freed keys do not count")
+		wantError(t, "a third key", errorOf(a.Put(t.Context(), "further:3", nil)), values.ErrFull)
 	})
 }
 
@@ -172,7 +177,7 @@ func churn(t *testing.T, set *values.Set) {
 
 // recordOf returns the last message of a key as it was stored, and nil if there is none.
 func recordOf(t *testing.T, nc *nats.Conn, key string) *jetstream.RawStreamMsg {
-	m, err := natstest.Stream(t, natstest.JetStream(t, nc), nodetest.Bucket).GetLastMsgForSubject(t.Context(), keyPrefix+key)
+	m, err := natstest.Stream(t, natstest.JetStream(t, nc), nodetest.Bucket).GetLastMsgForSubject(t.Context(), "$KV.fab_t_production."+bucketkey.SharedValue("cfg", key))
 	if errors.Is(err, jetstream.ErrMsgNotFound) {
 		return nil
 	}
@@ -184,11 +189,11 @@ func TestFreedKeysStayDeleted(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		ctx, nc, node := t.Context(), s.Connect(), join(t, s.Link(), "a", smallBucket)
 		set, tokens := setOf(t, node), twoTokens(t, node)
-		want := state{"kept": string(put(t, set, "kept", "1").Value)}
+		want := state{"kept": string(put(t, set, "kept", "1").Value), "kept:too": string(put(t, set, "kept:too", "1").Value)}
 		f := follow(t, open(t, s, "r", passive), "")
 
 		old := map[string]*jetstream.RawStreamMsg{}
-		for key, value := range (state{"short": "1", "long": strings.Repeat("1", 4000)}) {
+		for key, value := range (state{"short": "1", "long": strings.Repeat("1", 4000), "short:b64": "1", "long:b64": strings.Repeat("1", 4000)}) {
 			put(t, set, key, value)
 			old[key] = recordOf(t, nc, key)
 			natstest.Check(t, set.Fenced(tokens[1]).Delete(ctx, key))
@@ -198,7 +203,9 @@ func TestFreedKeysStayDeleted(t *testing.T) {
 		if m := recordOf(t, nc, "short"); m != nil {
 			t.Fatalf("the deleted key has the record %s, want none", m.Data)
 		}
-		wantError(t, "a former holder's Put", errorOf(set.Fenced(tokens[0]).Put(ctx, "long", nil)), values.ErrFenced)
+		for key := range old {
+			wantError(t, "a former holder's Put of "+key, errorOf(set.Fenced(tokens[0]).Put(ctx, key, nil)), values.ErrFenced)
+		}
 
 		// A crash brings back the newest record that is still in a file. Whether that is a value
 		// depends on which files the server has compacted, so the test stores the values again. That

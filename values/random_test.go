@@ -23,6 +23,14 @@ var (
 	seedCount = flag.Uint64("values.seeds", 3, "how many seeds the random test runs")
 )
 
+// The lists have a plain key and two encoded ones, and the last is long enough for pages.
+var (
+	lists     = []string{"list", "list: é", "long list"}
+	otherKeys = []string{"other", "other@host:1"}
+)
+
+const longList = 2
+
 // Three nodes append unique words to shared lists, while servers crash, hand over and are cut off.
 // The seed chooses the faults and the calls, but not the order of goroutines.
 func TestUpdatesAndWatchesSurviveRandomFaults(t *testing.T) {
@@ -44,6 +52,7 @@ func runRandomFaults(t *testing.T, c *memcluster.Cluster, seed uint64) {
 		sets = append(sets, setOf(t, joinCluster(t, links[i], nodetest.NumberedPID(i))))
 		followers = append(followers, follow(t, sets[i], ""))
 	}
+	put(t, sets[0], lists[longList], strings.Repeat(" ", 5000))
 	followers = append(followers, follow(t, setOf(t, joinCluster(t, c.RotatingLink(0), "passive", passive)), ""))
 
 	running, stop := context.WithCancel(t.Context())
@@ -121,18 +130,20 @@ func writeRandomly(running context.Context, t *testing.T, set *values.Set, node 
 	l := ledger{}
 	for n := 0; running.Err() == nil; n++ {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(1+r.IntN(20))*time.Second)
-		word, key := fmt.Sprint(node, "-", n), fmt.Sprint(r.IntN(2))
-		switch r.IntN(5) {
-		case 0: // long enough for pages
-			set.Put(ctx, "other"+key, fmt.Appendf(nil, "%*s", r.IntN(6000), word))
+		word, key, other := fmt.Sprint(node, "-", n), lists[r.IntN(len(lists))], otherKeys[r.IntN(len(otherKeys))]
+		switch r.IntN(6) {
+		case 0: // often long enough for pages
+			set.Put(ctx, other, fmt.Appendf(nil, "%*s", r.IntN(12_000), word))
 		case 1:
-			set.Delete(ctx, "other"+key)
+			set.Delete(ctx, other)
+		case 2:
+			set.Update(ctx, key, keep)
 		default:
-			_, l[word] = set.Update(ctx, "list"+key, func(old []byte) ([]byte, error) { return fmt.Append(old, " ", word), nil })
-			e, err := set.Get(ctx, "list"+key)
+			_, l[word] = set.Update(ctx, key, func(old []byte) ([]byte, error) { return fmt.Append(old, " ", word), nil })
+			e, err := set.Get(ctx, key)
 			answered := err == nil || errors.Is(err, values.ErrNotFound)
 			if l[word] == nil && answered && !strings.Contains(string(e.Value)+" ", " "+word+" ") {
-				t.Errorf("Get = %q, %v; want the word %s that was just appended", e.Value, err, word)
+				t.Errorf("Get = %q, %v; want the word %s that was just appended", strings.Fields(string(e.Value)), err, word)
 			}
 		}
 		cancel()
@@ -143,8 +154,10 @@ func writeRandomly(running context.Context, t *testing.T, set *values.Set, node 
 
 func checkLedgers(t *testing.T, stored state, ledgers []ledger) {
 	count := map[string]int{}
-	for word := range strings.FieldsSeq(stored["list0"] + stored["list1"]) {
-		count[word]++
+	for _, key := range lists {
+		for word := range strings.FieldsSeq(stored[key]) {
+			count[word]++
+		}
 	}
 
 	succeeded, unknown := 0, 0

@@ -81,9 +81,16 @@ func (m *room) acquire(ctx context.Context, need roomNeed) (release func(), err 
 }
 
 func (m *room) check(ctx context.Context, need roomNeed) error {
-	use, err := m.store.values.Usage(ctx, bucketkey.SharedValue(m.store.name, "*"))
+	use, err := m.store.values.Usage(ctx, bucketkey.ValueSet(m.store.name))
 	if err != nil {
 		return err
+	}
+	if need.newKey && use.Keys >= valuerecord.MaxKeys { // only now do the few other records matter
+		others, err := m.store.values.Usage(ctx, bucketkey.ValueSetRecords(m.store.name))
+		if err != nil {
+			return err
+		}
+		use.Keys -= others.Keys
 	}
 
 	// The second half of the space below Grow is as large as the allowances of 64 nodes.
@@ -112,11 +119,12 @@ func (m *room) freeDeleted(ctx context.Context) error {
 
 	// A set that stays full must not be read whole for each refused write.
 	for time.Since(m.searchedAt) < searchTTL {
-		e, found, err := m.store.bucket.Next(ctx, bucketkey.SharedValue(m.store.name, "*"), m.searchedRev+1)
+		e, found, err := m.store.bucket.Next(ctx, bucketkey.ValueSet(m.store.name), m.searchedRev+1)
 		if err != nil || !found {
 			return err
 		}
-		if r, err := valuerecord.Parse(e); err == nil && !r.Exists {
+		_, _, isValue := bucketkey.SplitSharedValue(e.Key)
+		if r, err := valuerecord.Parse(e); isValue && err == nil && !r.Exists {
 			break
 		}
 		m.searchedRev = e.Rev
@@ -125,62 +133,102 @@ func (m *room) freeDeleted(ctx context.Context) error {
 	return m.sweep(ctx)
 }
 
-// sweep is freeDeleted by reading the whole set. It stores a [valuerecord.Freed] that covers the
+// A freedUpdate replaces the stored record of freed keys for one form of keys.
+type freedUpdate struct {
+	old  kv.Entry
+	next *valuerecord.Freed
+}
+
+// sweep is freeDeleted by reading the whole set. It stores each [valuerecord.Freed] that covers
 // deleted keys, and only then lets their tombstones expire.
 func (m *room) sweep(ctx context.Context) error {
-	s := m.store
-	if err := s.values.ConfirmLeader(ctx); err != nil {
-		return err
-	}
-	stored, err := s.bucket.Get(ctx, bucketkey.FreedValues(s.name))
-	if err != nil {
-		return err
-	}
-	freed, err := valuerecord.ParseFreed(stored)
-	if err != nil {
-		return err
-	}
-	keys, horizon, err := s.values.Keys(ctx, bucketkey.ValueSet(s.name))
-	if err != nil {
-		return err
-	}
-	if horizon < stored.Rev {
-		return errors.New("the list of keys is stale")
-	}
-	entries, err := s.bucket.GetAll(ctx, slices.DeleteFunc(keys, func(key string) bool { return key == stored.Key }))
+	storedFreed, entries, horizon, err := m.readWholeSet(ctx)
 	if err != nil {
 		return err
 	}
 
-	next, deleted := freed.Next(entries, horizon, nuid.Next())
-	if len(deleted) == 0 {
+	var updates []freedUpdate
+	var expiring []kv.Entry
+	hasDeleted := false
+	for _, stored := range storedFreed {
+		freed, err := valuerecord.ParseFreed(stored)
+		if err != nil {
+			return err
+		}
+		next, deleted := freed.Next(entries, horizon, nuid.Next())
+		hasDeleted = hasDeleted || len(deleted) > 0
+
+		deleted = slices.DeleteFunc(deleted, func(e kv.Entry) bool { return e.Value == nil && m.store.bucket.Age(e) < expiryTimeout })
+		if len(deleted) > 0 { // otherwise the markers of another node are about to expire
+			updates = append(updates, freedUpdate{old: stored, next: next})
+			expiring = append(expiring, deleted...)
+		}
+	}
+	if !hasDeleted {
 		m.searchedRev, m.searchedAt = horizon, time.Now()
 		return nil
 	}
-	deleted = slices.DeleteFunc(deleted, func(e kv.Entry) bool { return e.Value == nil && s.bucket.Age(e) < expiryTimeout })
-	if len(deleted) > 0 { // otherwise the markers of another node are about to expire
-		if err := m.storeFreed(ctx, stored, next); err != nil {
-			return err
-		}
-	}
 
+	if err := m.storeFreed(ctx, updates); err != nil {
+		return err
+	}
 	m.freeing.Store(true)
-	m.session.Go(func(ctx context.Context) { m.expire(ctx, deleted) })
+	m.session.Go(func(ctx context.Context) { m.expire(ctx, expiring) })
 	return errFreeing
 }
 
-// storeFreed replaces old by next. The record can be long, and the bucket is nearly full, so a key
-// that expires lets only one node at a time try.
-func (m *room) storeFreed(ctx context.Context, old kv.Entry, next *valuerecord.Freed) error {
+// readWholeSet returns the set's records of freed keys, and the records of all keys that had one at
+// the revision horizon, which is not below the revision of the former.
+func (m *room) readWholeSet(ctx context.Context) (freed, entries []kv.Entry, horizon uint64, err error) {
+	s := m.store
+	if err := s.values.ConfirmLeader(ctx); err != nil {
+		return nil, nil, 0, err
+	}
+	absence := s.values.BeginRead()
+	freedKeys := bucketkey.FreedValues(s.name)
+	freed, err = s.bucket.GetAll(ctx, freedKeys)
+	if err != nil {
+		return nil, nil, 0, err
+	}
+
+	keys, horizon, err := s.values.Keys(ctx, bucketkey.ValueSet(s.name))
+	if err != nil {
+		return nil, nil, 0, err
+	}
+	if slices.ContainsFunc(freed, func(e kv.Entry) bool { return e.Rev > horizon }) {
+		return nil, nil, 0, errors.New("the list of keys is stale")
+	}
+	entries, err = s.bucket.GetAll(ctx, slices.DeleteFunc(keys, func(key string) bool { return slices.Contains(freedKeys, key) }))
+	if err != nil {
+		return nil, nil, 0, err
+	}
+
+	// The sweep would delete a key that the list lacks because a move has not copied it yet.
+	return freed, entries, horizon, absence.Confirm(ctx)
+}
+
+// storeFreed applies the updates. Their records can be long, and the bucket is nearly full, so a
+// key that expires lets only one node at a time try.
+func (m *room) storeFreed(ctx context.Context, updates []freedUpdate) error {
+	if len(updates) == 0 {
+		return nil
+	}
 	turn := valuerecord.Record{Key: bucketkey.ValueSweep(m.store.name), PID: m.session.PID()}
 	_, err := m.store.bucket.Put(ctx, kv.Write{Key: turn.Key, Value: turn.Encode(), TTL: expiryTimeout})
-	if err == nil {
-		_, err = m.store.values.Replace(ctx, old, next.Encode(), "")
-	} else if errors.Is(err, kv.ErrRefused) {
+	if errors.Is(err, kv.ErrRefused) {
 		m.freeing.Store(true)
 		m.session.Go(func(ctx context.Context) { m.expire(ctx, nil) })
 	}
-	return err
+	if err != nil {
+		return err
+	}
+
+	for _, update := range updates {
+		if _, err := m.store.values.Replace(ctx, update.old, update.next.Encode(), ""); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // expire replaces each tombstone by a marker with a TTL, unless its key has been written again.

@@ -19,6 +19,10 @@ func TestValuesAreReadAsWritten(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		writer := open(t, s, "a")
 		want := state{"db/host.name": "x", "db/empty": "", "..": "dots", strings.Repeat("k", 200): strings.Repeat("\x00\xff", values.MaxSize/2)}
+		for _, key := range []string{"db:5432", "app,dev", "a=b", "a.b", "user@host", "two words", "é", "*", ">", `"\`, strings.Repeat("ä", 100)} {
+			want[key] = key
+		}
+		want["long: too"] = strings.Repeat("x", 5000)
 		written := map[string]values.Entry{}
 		for key, value := range want {
 			written[key] = put(t, writer, key, value)
@@ -36,6 +40,9 @@ func TestValuesAreReadAsWritten(t *testing.T) {
 			}
 		}
 
+		if got := stateOf(natstest.Must(writer.List(t.Context(), "db:"))(t)); !maps.Equal(got, state{"db:5432": "db:5432"}) {
+			t.Errorf("List(db:) = %v, want only db:5432", got)
+		}
 		var keys []string
 		for _, e := range natstest.Must(writer.List(t.Context(), "db/"))(t) {
 			keys = append(keys, e.Key)
@@ -72,10 +79,10 @@ func TestBadInputIsRefused(t *testing.T) {
 		set := setOf(t, node)
 
 		illegal := []error{errorOf(values.New(node, values.Config{})), errorOf(values.New(node, values.Config{Name: "a.b"}))}
-		for _, key := range []string{"", "a*", ">", "a b", "a=b", "ä", strings.Repeat("k", 201)} {
+		for _, key := range []string{"", "a\n", "\x00", "\x7f", "\u0085", "\xff", strings.Repeat("k", 201), strings.Repeat("ä", 101)} {
 			illegal = append(illegal, errorOf(set.Get(ctx, key)), errorOf(set.Put(ctx, key, nil)), set.Delete(ctx, key))
 		}
-		illegal = append(illegal, errorOf(set.List(ctx, "db/*")), nodetest.FirstError(set.Watch(ctx, "db/*")))
+		illegal = append(illegal, errorOf(set.List(ctx, "db/*")), errorOf(set.List(ctx, "db.>")), nodetest.FirstError(set.Watch(ctx, "db/*")))
 		for i, err := range illegal {
 			if _, ok := errors.AsType[*fabric.NameError](err); !ok {
 				t.Errorf("illegal name %d: got %v, want a NameError", i, err)

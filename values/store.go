@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"sync/atomic"
+	"slices"
+	"strings"
+	"sync"
 
 	"github.com/natsfabric/natsfabric/internal/coordination/lease"
 	"github.com/natsfabric/natsfabric/internal/coordination/record/valuerecord"
@@ -28,7 +30,7 @@ type store struct {
 	room    *room
 	passive bool // the node may not write
 
-	lastFreed atomic.Pointer[parsedFreed] // nil until readFreed has found a record
+	lastFreed sync.Map // by key: the *parsedFreed that readFreed has found last
 }
 
 // newStore returns the store of a set. It does no I/O.
@@ -53,53 +55,106 @@ func (s *store) readContext(ctx context.Context) context.Context {
 	return kv.WithObsolete(ctx, s.isObsoleteHead)
 }
 
-// readCurrent makes one attempt to read the keys that findKeys returns, from a server that still
-// leads the bucket. It leaves out those that do not exist.
-func (s *store) readCurrent(ctx context.Context, findKeys func(context.Context) ([]string, error)) ([]Entry, error) {
+// get makes one attempt to read the current entry of a key of the bucket. If the key does not
+// exist, the entry has a nil Value.
+func (s *store) get(ctx context.Context, key string) (Entry, error) {
+	absence, err := s.beginCurrentRead(ctx)
+	var stored kv.Entry
+	if err == nil {
+		stored, err = s.bucket.Get(ctx, key)
+	}
+	switch {
+	case errors.Is(err, kv.ErrNoBucket):
+		return Entry{}, absence.ConfirmNoBucket()
+	case err != nil:
+		return Entry{}, err
+	case stored.Rev == 0:
+		return Entry{}, absence.Confirm(ctx)
+	}
+
+	found, err := s.existing(ctx, []kv.Entry{stored})
+	if err != nil || len(found) == 0 {
+		return Entry{}, err
+	}
+	return found[0], nil
+}
+
+// list makes one attempt to read the current entries whose keys begin with prefix.
+func (s *store) list(ctx context.Context, prefix string) ([]Entry, error) {
+	absence, err := s.beginCurrentRead(ctx)
+	var keys []string
+	if err == nil {
+		keys, err = s.bucket.Keys(ctx, bucketkey.ValueSet(s.name))
+	}
+	if errors.Is(err, kv.ErrNoBucket) {
+		return nil, absence.ConfirmNoBucket()
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	stored, err := s.bucket.GetAll(ctx, slices.DeleteFunc(keys, func(key string) bool {
+		_, name, isValue := bucketkey.SplitSharedValue(key)
+		return !isValue || !strings.HasPrefix(name, prefix)
+	}))
+	if err != nil {
+		return nil, err
+	}
+	found, err := s.existing(ctx, stored)
+	if err != nil {
+		return nil, err
+	}
+	return found, absence.Confirm(ctx)
+}
+
+// beginCurrentRead makes sure that the next reads go to a server that still leads the bucket. It
+// returns the check for their absences even if it fails.
+func (s *store) beginCurrentRead(ctx context.Context) (kv.AbsenceCheck, error) {
 	confirm := s.values.ConfirmLeader
 	if s.passive {
 		confirm = s.values.CheckMajority
 	}
-	if err := confirm(ctx); err != nil {
-		return nil, err
-	}
+	err := confirm(ctx)
+	return s.values.BeginRead(), err
+}
 
-	keys, err := findKeys(ctx)
-	if err != nil {
-		return nil, err
-	}
-	stored, err := s.bucket.GetAll(ctx, keys)
-	if err != nil {
-		return nil, err
-	}
-	freed, err := s.readFreed(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	var found []Entry
+// existing returns the entries of those records that are neither deleted nor obsolete.
+func (s *store) existing(ctx context.Context, stored []kv.Entry) (found []Entry, err error) {
+	freedByKey := map[string]*valuerecord.Freed{}
 	for _, e := range stored {
 		r, err := valuerecord.Parse(e)
 		if err != nil {
 			return nil, err
 		}
-		if r.Exists && !freed.IsObsolete(r) {
+		if !r.Exists {
+			continue
+		}
+
+		freedKey := bucketkey.FreedValuesFor(e.Key)
+		if freedByKey[freedKey] == nil {
+			freedByKey[freedKey], err = s.readFreed(ctx, e.Key)
+			if err != nil {
+				return nil, err
+			}
+		}
+		if !freedByKey[freedKey].IsObsolete(r) {
 			found = append(found, entryOf(r, e.Rev))
 		}
 	}
 	return found, nil
 }
 
-// readFreed reads which records are obsolete. Call it after reading those records, because a record
-// can come back only after the result says so. It reads the pages only if the head has changed.
-func (s *store) readFreed(ctx context.Context) (*valuerecord.Freed, error) {
-	key := bucketkey.FreedValues(s.name)
+// readFreed reads the record that says whether the records of valueKey are obsolete. Call it after
+// reading those, because a record can come back only after the result says so. It reads the pages
+// only if the head has changed.
+func (s *store) readFreed(ctx context.Context, valueKey string) (*valuerecord.Freed, error) {
+	key := bucketkey.FreedValuesFor(valueKey)
 	head, err := s.bucket.GetHead(ctx, key)
 	if err != nil || head.Value == nil {
 		return &valuerecord.Freed{}, err
 	}
-	if last := s.lastFreed.Load(); last != nil && len(head.Value) > 0 && bytes.HasPrefix(last.stored, head.Value) {
-		return last.record, nil
+	if last, ok := s.lastFreed.Load(key); ok && len(head.Value) > 0 && bytes.HasPrefix(last.(*parsedFreed).stored, head.Value) {
+		return last.(*parsedFreed).record, nil
 	}
 
 	e, err := s.bucket.Get(ctx, key)
@@ -108,7 +163,7 @@ func (s *store) readFreed(ctx context.Context) (*valuerecord.Freed, error) {
 	}
 	freed, err := valuerecord.ParseFreed(e)
 	if err == nil {
-		s.lastFreed.Store(&parsedFreed{stored: e.Value, record: freed})
+		s.lastFreed.Store(key, &parsedFreed{stored: e.Value, record: freed})
 	}
 	return freed, err
 }
@@ -120,6 +175,6 @@ func (s *store) isObsoleteHead(ctx context.Context, head kv.Entry) bool {
 	if !ok {
 		return false
 	}
-	freed, err := s.readFreed(ctx)
+	freed, err := s.readFreed(ctx, head.Key)
 	return err == nil && freed.IsObsolete(r)
 }

@@ -59,6 +59,8 @@ func increment(old []byte) ([]byte, error) {
 	return fmt.Append(nil, n+1), nil
 }
 
+func keep(old []byte) ([]byte, error) { return old, nil }
+
 // A state has the values of a set by key.
 type state map[string]string
 

@@ -98,7 +98,7 @@ func TestWatchGoesBackWithTheBucket(t *testing.T) {
 		f.await(t, state{"a": "next"}, time.Second)
 
 		natstest.DeleteStream(t, natstest.JetStream(t, s.Connect()), nodetest.Bucket)
-		f.await(t, state{}, 12*time.Second)
+		f.await(t, state{}, 20*time.Second) // once the writer has created a new bucket
 	})
 }
 
@@ -216,5 +216,49 @@ func TestWatchReadsAfterAnyOtherNotification(t *testing.T) {
 		f.await(t, state{"k": "2"}, 100*time.Millisecond)
 		natstest.Remove(t, nc, keyPrefix+"k")
 		f.await(t, state{}, 100*time.Millisecond)
+	})
+}
+
+func TestShortValueDoesNotOvertakeALongOne(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		writer, link := open(t, s, "w"), s.Link()
+		reader := setOf(t, join(t, link, "r"))
+		put(t, reader, "own", "0")
+		cached(t, reader)
+		link.Delay(100 * time.Millisecond)
+
+		// The notifications arrive during the reader's own write, which must not end the hold.
+		routes := string(make([]byte, 4000))
+		put(t, writer, "routes", routes)
+		put(t, writer, "version", "1")
+		put(t, reader, "own", "1")
+		if got := cached(t, reader); got["own"] != "1" {
+			t.Errorf("the copy has own=%s, want 1", got["own"])
+		}
+
+		for view, err := range reader.Watch(natstest.Within(t, 900*time.Millisecond), "") {
+			natstest.Check(t, err)
+			if got := stateOf(view.Entries()); got["version"] == "1" {
+				if got["routes"] != routes {
+					t.Error("a view has the version without its routes")
+				}
+				break
+			}
+		}
+	})
+}
+
+func TestViewWaitsOnlyASecondForALongValue(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		writer, link := open(t, s, "w"), s.Link()
+		put(t, writer, "flag", "off")
+		f := follow(t, setOf(t, join(t, link, "r", passive)), "")
+		f.await(t, state{"flag": "off"}, time.Second)
+
+		link.UseLines(natstest.NewLine(1), natstest.NewLine(1e9)) // notifications arrive, but no read ends
+		put(t, writer, "routes", string(make([]byte, 4000)))
+		put(t, writer, "flag", "on")
+		f.await(t, state{"flag": "on"}, 1100*time.Millisecond)
+		link.Sever()
 	})
 }

@@ -251,3 +251,79 @@ func TestCallsThatWriteNothingEndWhileTheKeyKeepsChanging(t *testing.T) {
 		wantError(t, "the holder's Get", errorOf(set.Fenced(tokens[1]).Get(natstest.Within(t, timeout), "k")), nil)
 	})
 }
+
+func TestUpdateThatChangesNothingWakesNobody(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		ctx, node := t.Context(), join(t, s.Link(), "a")
+		set, tokens, nc := setOf(t, node), twoTokens(t, node), s.Connect()
+		first := put(t, set, "k", "a")
+
+		got := natstest.Must(set.Update(ctx, "k", keep))(t)
+		if stored := recordOf(t, nc, "k").Sequence; got.Revision != first.Revision || stored != first.Revision {
+			t.Errorf("Update returned the revision %d and left %d, want %d", got.Revision, stored, first.Revision)
+		}
+
+		// The call still fences, and users see the same revision.
+		if got := natstest.Must(set.Fenced(tokens[1]).Update(ctx, "k", keep))(t); got.Revision != first.Revision {
+			t.Errorf("a fenced Update returned the revision %d, want %d", got.Revision, first.Revision)
+		}
+		wantError(t, "a former holder's Update", errorOf(set.Fenced(tokens[0]).Update(ctx, "k", keep)), values.ErrFenced)
+
+		// These only look as if they changed nothing.
+		if again := put(t, set, "k", "a"); again.Revision == first.Revision {
+			t.Error("an equal Put has kept the revision, want a new one")
+		}
+		natstest.Must(set.Update(ctx, "k", func(old []byte) ([]byte, error) { old[0] = 'b'; return old, nil }))(t)
+		natstest.Must(set.Update(ctx, "empty", func([]byte) ([]byte, error) { return []byte{}, nil }))(t)
+		if got, want := list(t, set), (state{"k": "b", "empty": ""}); !maps.Equal(got, want) {
+			t.Errorf("the set has %v, want %v", got, want)
+		}
+	})
+}
+
+func TestWritersOfOneLongValueDoNotDefeatEachOther(t *testing.T) {
+	natstest.Long(t)
+	for name, tt := range map[string]struct{ nodes, writers, maxWrites int }{
+		"100 goroutines": {nodes: 1, writers: 100, maxWrites: 600},
+		"20 nodes":       {nodes: 20, writers: 20, maxWrites: 600},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			var sets []*values.Set
+			for i := range tt.nodes {
+				sets = append(sets, open(t, s, nodetest.NumberedPID(i), nodetest.WithLease(nodetest.UnexpiringLease)))
+			}
+			const size = 8000
+			put(t, sets[0], "k", string(make([]byte, size)))
+
+			disk, ctx := s.SlowDisk(natstest.BucketWrites, 5*time.Millisecond), natstest.Within(t, 20*time.Second)
+			natstest.Check(t, nodetest.RunConcurrently(tt.writers, func(i int) error {
+				return errorOf(sets[i%tt.nodes].Update(ctx, "k", func(old []byte) ([]byte, error) { return append(old, 1), nil }))
+			}))
+			t.Logf("%d writes", disk.Stored())
+			if got := disk.Stored(); got > tt.maxWrites {
+				t.Errorf("the bucket has stored %d writes, want at most %d", got, tt.maxWrites)
+			}
+			if got := len(list(t, sets[0])["k"]); got != size+tt.writers {
+				t.Errorf("the value has %d bytes, want %d", got, size+tt.writers)
+			}
+		})
+	}
+}
+
+func TestFencedReadsWaitForNoUpdateAndStoreTheirTokenOnce(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		node := join(t, s.Link(), "a")
+		put(t, setOf(t, node), "k", string(make([]byte, 8000)))
+		fenced := setOf(t, node).Fenced(twoTokens(t, node)[1])
+		disk, ctx := s.SlowDisk(natstest.BucketWrites, 5*time.Millisecond), natstest.Within(t, time.Second)
+
+		_, err := fenced.Update(ctx, "k", func(old []byte) ([]byte, error) {
+			return old, nodetest.RunConcurrently(50, func(int) error { return errorOf(fenced.Get(ctx, "k")) })
+		})
+		wantError(t, "an Update that contains fenced reads", err, nil)
+		if got := disk.Stored(); got > 30 {
+			t.Errorf("the bucket has stored %d writes, want at most 30", got)
+		}
+	})
+}

@@ -113,7 +113,7 @@ func TestDeniedReadsOfValuesFail(t *testing.T) {
 	}
 }
 
-// TestValueNotificationsCannotBeForged checks the assumption of kv.Bucket.WatchValues: a process
+// TestValueNotificationsCannotBeForged checks the assumption of kv.ValueStore.Watch: a process
 // that may not write a set cannot make a watcher take a message for the notification of a write.
 func TestValueNotificationsCannotBeForged(t *testing.T) {
 	natstest.Gate(t)

@@ -14,6 +14,7 @@ import (
 // A Registry belongs to one node. The zero Registry is empty. It is safe for concurrent use.
 type Registry struct {
 	LockWaits LockWaits
+	Tokens    HeldTokens
 
 	mu         sync.Mutex // guards the maps and leaveHooks
 	reserved   map[string]bool

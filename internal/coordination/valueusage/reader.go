@@ -69,7 +69,7 @@ func (r *Reader) Sets(ctx context.Context) ([]Set, error) {
 		if !labeled {
 			summary = details[e.Key].summary
 		}
-		freed := details[bucketkey.FreedValues(name)].freed
+		freed := details[bucketkey.FreedValuesFor(e.Key)].freed
 		if !summary.Exists || freed != nil && summary.Base < freed.Bound(e.Key) {
 			continue
 		}

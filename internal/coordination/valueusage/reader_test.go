@@ -64,7 +64,7 @@ func TestRecordsWithoutLabelsAreCounted(t *testing.T) {
 		store := func(key string, value []byte) {
 			natstest.Must(b.Put(t.Context(), kv.Write{Key: key, Value: value}))(t)
 		}
-		freed := valuerecord.Freed{Key: bucketkey.FreedValues("short"), Horizon: 10}
+		freed := valuerecord.Freed{Key: bucketkey.FreedValuesFor("u.short.k"), Horizon: 10}
 		store(freed.Key, freed.Encode())
 		for _, r := range []valuerecord.Record{
 			{Key: "u.long.k", Exists: true, Data: make([]byte, 60_000)},

@@ -88,20 +88,6 @@ func SplitGroupValue(key string) (group, name string, ok bool) {
 	return strings.Cut(rest, ".")
 }
 
-// IsInValueSet reports whether key matches a pattern of [ValueSet].
-func IsInValueSet(key string) bool { return strings.HasPrefix(key, prefixSharedValue) }
-
-// SplitSharedValue returns the arguments from which [SharedValue] has built key. ok is false for
-// the other records of a set.
-func SplitSharedValue(key string) (set, name string, ok bool) {
-	rest, inSet := strings.CutPrefix(key, prefixSharedValue)
-	set, name, hasName := strings.Cut(rest, ".")
-	if !inSet || !hasName || strings.Contains(name, ".") {
-		return "", "", false
-	}
-	return set, strings.ReplaceAll(name, "=", "."), true
-}
-
 // LockHashOf returns the hash in the key of a lock.
 func LockHashOf(key string) (hash string, ok bool) { return strings.CutPrefix(key, prefixLock) }
 

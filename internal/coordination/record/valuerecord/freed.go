@@ -9,7 +9,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
-// Freed is the record that lets the tombstones of a set expire.
+// Freed is the record that lets the tombstones of a set expire. A set has one for each form of its
+// keys: see [bucketkey.FreedValuesFor].
 //
 // Once a key's last record has expired, a crash of the server can bring back an earlier one, at any
 // later time: see [kv.Write]. No wait prevents that, so Freed makes it harmless. It gives each key
@@ -67,7 +68,8 @@ func (f *Freed) IsObsolete(r Record) bool { return r.Base < f.Bound(r.Key) }
 func (f *Freed) Next(entries []kv.Entry, horizon uint64, nonce string) (next *Freed, deleted []kv.Entry) {
 	next = &Freed{Key: f.Key, Nonce: nonce, Token: f.Token, Horizon: horizon, Bounds: make(map[string]uint64, len(entries))}
 	for _, e := range entries {
-		if _, _, isValue := bucketkey.SplitSharedValue(e.Key); !isValue {
+		_, _, isValue := bucketkey.SplitSharedValue(e.Key)
+		if !isValue || bucketkey.FreedValuesFor(e.Key) != f.Key {
 			continue
 		}
 

@@ -22,11 +22,32 @@ type Record struct {
 	PID   string `json:"pid"`
 	Nonce string `json:"nonce"`
 
-	Token uint64 `json:"token,omitempty"` // the highest fencing token that has used the key
+	Token uint64 `json:"token,omitempty"` // the highest fencing token that may have used the key
+	// Used is set if Token is inherited from [Freed], and so may be that of another key. It is the
+	// highest token that is known to have used this key, or 0.
+	Used *uint64 `json:"used,omitempty"`
 	// Revision is set if the write has changed only the token. It is the revision that users see.
 	Revision uint64 `json:"revision,omitempty"`
 	Exists   bool   `json:"exists"`
 	Data     []byte `json:"data,omitempty"`
+}
+
+// UsedToken returns the highest fencing token that is known to have used the key.
+func (r Record) UsedToken() uint64 {
+	if r.Used != nil {
+		return *r.Used
+	}
+	return r.Token
+}
+
+// WithTokens returns r with the token that has used its key, and the one that it has inherited.
+func (r Record) WithTokens(used, inherited uint64) Record {
+	r.Token = max(used, inherited)
+	r.Used = nil
+	if used < inherited {
+		r.Used = &used
+	}
+	return r
 }
 
 // Parse parses e. An absent key is a Record that does not exist. The error is a [*kv.ForeignError].

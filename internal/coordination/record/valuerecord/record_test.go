@@ -54,21 +54,22 @@ func TestNextFreed(t *testing.T) {
 		r.Key = key
 		return []kv.Entry{{Key: key, Rev: rev, Value: r.Encode()}}
 	}
-	before := &Freed{Horizon: 10, Token: 4}
+	before := &Freed{Key: "u.s._.freed", Horizon: 10, Token: 4}
 
 	for name, tt := range map[string]struct {
 		entries      []kv.Entry
 		bound, token uint64
 		deleted      int
 	}{
-		"a key that is not listed":         {bound: 100, token: 4},
-		"a value":                          {entries: at(20, Record{Base: 19, Exists: true, Token: 9}), bound: 0, token: 4},
-		"a tombstone":                      {entries: at(20, Record{Base: 19, Token: 9}), bound: 20, token: 9, deleted: 1},
-		"a value that a crash has revived": {entries: at(5, Record{Base: 4, Exists: true}), bound: 10, token: 4, deleted: 1},
-		"the same after a restore":         {entries: at(50, Record{Base: 4, Exists: true}), bound: 50, token: 4, deleted: 1},
-		"a marker":                         {entries: []kv.Entry{{Key: key, Rev: 20}}, bound: 20, token: 4, deleted: 1},
-		"a stale read that finds nothing":  {entries: []kv.Entry{{Key: key}}, bound: 10, token: 4},
-		"a foreign record":                 {entries: []kv.Entry{{Key: key, Rev: 20, Value: []byte{}, Foreign: true}}, bound: 10, token: 4},
+		"a key that is not listed":                    {bound: 100, token: 4},
+		"a value":                                     {entries: at(20, Record{Base: 19, Exists: true, Token: 9}), bound: 0, token: 4},
+		"a tombstone":                                 {entries: at(20, Record{Base: 19, Token: 9}), bound: 20, token: 9, deleted: 1},
+		"a value that a crash has revived":            {entries: at(5, Record{Base: 4, Exists: true}), bound: 10, token: 4, deleted: 1},
+		"the same after a restore":                    {entries: at(50, Record{Base: 4, Exists: true}), bound: 50, token: 4, deleted: 1},
+		"a marker":                                    {entries: []kv.Entry{{Key: key, Rev: 20}}, bound: 20, token: 4, deleted: 1},
+		"a stale read that finds nothing":             {entries: []kv.Entry{{Key: key}}, bound: 10, token: 4},
+		"an encoded key, which another record covers": {entries: []kv.Entry{{Key: "u.s.b64.YTpi", Rev: 20}}, bound: 100, token: 4},
+		"a foreign record":                            {entries: []kv.Entry{{Key: key, Rev: 20, Value: []byte{}, Foreign: true}}, bound: 10, token: 4},
 	} {
 		next, deleted := before.Next(tt.entries, 100, "n")
 		if next.Bound(key) != tt.bound || next.Token != tt.token || len(deleted) != tt.deleted {
