@@ -81,8 +81,8 @@ func TestOldServerIsRefusedOnce(t *testing.T) {
 	t.Parallel()
 	for _, jetStream := range []bool{false, true} {
 		addr := oldServer(t, jetStream)
-		for _, line := range []string{"run", "member list", "status", "fabric repair"} {
-			o := expect(t, exit.Connect, append(strings.Fields(line), "--timeout", "1s", "--ttl", "1s", "-s", addr)...).stderr("2.9.10", conn.SafeServers)
+		for _, line := range []string{"run --ttl 1s", "member list", "status", "fabric repair"} {
+			o := expect(t, exit.Connect, append(strings.Fields(line), "--timeout", "1s", "-s", addr)...).stderr("2.9.10", conn.SafeServers)
 			for _, wrong := range []string{"WARN", " -js", "2.11"} {
 				o.nowhere(wrong)
 			}

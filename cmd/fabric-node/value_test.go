@@ -3,6 +3,9 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"io"
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -57,10 +60,77 @@ func TestValueVerbs(t *testing.T) {
 	expect(t, exit.Failed, value("set", "flags", "checkout", "late", "--fence", "7")...).stderr("fenced")
 
 	for _, args := range [][]string{
-		{"get", "a.b", "k"}, {"get", "flags", "a*"}, {"watch", "flags", "a*"}, {"set", "flags", "k", strings.Repeat("x", values.MaxSize+1)},
+		{"get", "a.b", "k"}, {"get", "flags", "a\n"}, {"list", "--watch"}, {"watch", "flags", "a*"}, {"set", "flags", "k", strings.Repeat("x", values.MaxSize+1)},
 	} {
 		expect(t, exit.Usage, value(args...)...)
 	}
+}
+
+// setFrom runs "value set flags KEY -" with stdin, and returns the exit code.
+func setFrom(t *testing.T, url, key string, stdin io.Reader, flags ...string) int {
+	var out output
+	return run(t.Context(), append(valueCommand(url)("set", "flags", key, "-"), flags...), stdin, &out, &out)
+}
+
+func TestValueSetRefusesInputThatIsProbablyAMistake(t *testing.T) {
+	natstest.Medium(t)
+	t.Parallel()
+	url := natsServer(t, &server.Options{JetStream: true})
+	value := valueCommand(url)
+	emptyFile := filepath.Join(t.TempDir(), "app.yml")
+	natstest.Check(t, os.WriteFile(emptyFile, nil, 0o600))
+	wantValue := func(key, want string) {
+		t.Helper()
+		if got := expect(t, exit.OK, value("get", "flags", "--", key)...).out; got != want {
+			t.Errorf("%s is %q, want %q", key, got, want)
+		}
+	}
+
+	// The error advises --, and does not repeat a value that may be a private key.
+	expect(t, exit.Usage, value("set", "flags", "k", "-1")...).stderr("-- before")
+	expect(t, exit.Usage, value("set", "flags", "k", "-----BEGIN KEY-----\nsecret")...).stderr("-- before").nowhere("secret")
+	expect(t, exit.OK, value("set", "--", "flags", "k", "-1")...)
+
+	expect(t, exit.Usage, value("set", "flags", "k", "@"+emptyFile)...).stderr("- <")
+	if got := setFrom(t, url, "k", strings.NewReader("")); got != exit.Usage {
+		t.Errorf("an empty pipe: exit code %d, want %d", got, exit.Usage)
+	}
+	wantValue("k", "-1")
+
+	// An empty pipe loses nothing in a key without data, and still obeys --if-revision.
+	for _, want := range []int{exit.OK, exit.Failed} {
+		if got := setFrom(t, url, "new", strings.NewReader(""), "--if-revision", "0"); got != want {
+			t.Errorf("an empty pipe for a key without data: exit code %d, want %d", got, want)
+		}
+	}
+	wantValue("new", "")
+
+	file := natstest.Must(os.Open(emptyFile))(t)
+	defer file.Close()
+	if got := setFrom(t, url, "k", file); got != exit.OK {
+		t.Errorf("an empty file: exit code %d, want 0", got)
+	}
+	wantValue("k", "")
+	expect(t, exit.OK, value("set", "flags", "k", "@daily")...)
+	wantValue("k", "@daily")
+}
+
+func TestValueListWatchPrintsWholeStates(t *testing.T) {
+	natstest.Medium(t)
+	t.Parallel()
+	value := valueCommand(natsServer(t, &server.Options{JetStream: true}))
+	expect(t, exit.OK, value("set", "other", "k", "1")...)
+	watched, stop := follow(t, value("list", "hosts", "--watch", "-o", "json")...)
+	defer stop()
+	until(t, `(?m)^{"values":\[]}$`, watched.String)
+
+	expect(t, exit.OK, value("set", "hosts", "db:5432", "up")...)
+	expect(t, exit.OK, value("set", "hosts", "web 1", "up")...)
+	until(t, `(?m)^{"values":\[{"key":"db:5432",[^}]*},{"key":"web 1",[^}]*}]}$`, watched.String)
+	expect(t, exit.OK, value("delete", "hosts", "db:5432")...)
+	until(t, `(?m)^{"values":\[{"key":"web 1",[^}]*}]}$`, watched.String)
+
+	expect(t, exit.OK, value("list", "hosts")...).stdout(`"web 1"`)
 }
 
 func TestValueNamesTheMissingPermission(t *testing.T) {
