@@ -71,7 +71,7 @@ type Config struct {
 	// [fabric.ErrNotCandidate] or, before its first term, [fabric.ErrPermission].
 	Restart bool
 
-	// Command names the program or function that does the job of [Election.Once] and [Election.Each]. It is
+	// Command names the program or function that does the job, as with [Election.Each]. It is
 	// UTF-8 of up to 256 bytes, and every observer can read it with each run. It is also how two different
 	// jobs that share a name by mistake are detected: see [ErrNameTaken]. By default, runs show the name of
 	// the function, and no clash is detected.
@@ -85,6 +85,8 @@ type Config struct {
 	// however long NATS was unavailable or the previous run took, and an interrupted run is resumed
 	// at least until the job's next time. If a job must never start late, let it check its due time
 	// against the clock.
+	//
+	// [Election.EachPeriod] leaves out no period, so it refuses MaxLate, Overlap and Attempts.
 	MaxLate time.Duration
 
 	// Overlap says what [Election.Each] does about a scheduled time that passes during a run. The default is
@@ -173,7 +175,6 @@ func (c Config) withDefaults(lease time.Duration) (Config, error) {
 	case c.MaxBackoff != 0 && c.MaxBackoff < c.Backoff:
 		return c, &ConfigError{"MaxBackoff", fmt.Sprintf("%v is less than the first backoff, %v", c.MaxBackoff, c.Backoff)}
 	}
-	c.MaxLate = cmp.Or(c.MaxLate, DefaultMaxLate)
 	c.MaxBackoff = cmp.Or(c.MaxBackoff, max(DefaultMaxBackoff, c.Backoff))
 	c.Backoff = cmp.Or(c.Backoff, min(DefaultBackoff, c.MaxBackoff))
 	return c, nil

@@ -57,6 +57,8 @@ var (
 	ErrPaused = errors.New("election: job is paused")
 	// ErrNotRunning means that a job has no unfinished run.
 	ErrNotRunning = errors.New("election: job is not running")
+	// ErrNoPeriod means that a job of [Election.EachPeriod] has no period for a manual run.
+	ErrNoPeriod = errors.New("election: no period to run")
 	// ErrNoElection means that the election has never had a leader, or was deleted.
 	ErrNoElection = errors.New("election: no such election")
 	// ErrInUse means that an election cannot be deleted because processes use it. See [InUseError].

@@ -2,6 +2,7 @@ package election
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"time"
 
@@ -49,10 +50,14 @@ func (e *Election) observeJob(ctx context.Context) (job observedJob, err error) 
 
 func (job *observedJob) runState() RunState { return job.State(job.leader.PID, job.now) }
 
-// lastAttempt returns the last attempt, or the zero Run.
-func (job *observedJob) lastAttempt() Run {
-	if last := job.lastRun(); last != nil {
-		return *last
+// storeUnclaimed writes the changed job record by compare-and-set, without the claim, which a
+// passive node cannot take. No later leader can miss the write: a leader's first read rewrites the
+// record by compare-and-set too, so it either returns this write or makes it fail. Only job.leader
+// can overwrite it unseen.
+func (e *Election) storeUnclaimed(ctx context.Context, job observedJob) error {
+	value, err := json.Marshal(job.jobRecord)
+	if err != nil {
+		return err
 	}
-	return Run{}
+	return e.host.Session.PutUnfenced(ctx, job.entry.Key, job.entry.Rev, value, 0)
 }

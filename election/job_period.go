@@ -1,6 +1,7 @@
 package election
 
 import (
+	"fmt"
 	"slices"
 	"time"
 )
@@ -46,6 +47,9 @@ func (e *Election) periodicDueFunc(dueAt time.Time, period time.Duration) dueFun
 			return run, false, e.pausedError(rec.pause)
 		}
 
+		if rec.hasWaitingPeriods(now, nil) { // a run of Once would end the job's periods
+			return run, false, e.publicError(fmt.Errorf("%w: %s", ErrConfig, waitingPeriodsAdvice(e.dropPeriodsCommand())))
+		}
 		run, due, err = rec.decidePeriodic(now, called, period)
 		if due || err != nil {
 			return run, due, err
@@ -97,6 +101,7 @@ func (rec *jobRecord) decidePeriodic(now, called time.Time, period time.Duration
 	rec.Schedule = ""
 	rec.Since = time.Time{}
 	rec.Next = time.Time{}
+	rec.FirstPeriod = time.Time{}
 	return run, true, nil
 }
 

@@ -110,6 +110,10 @@ func runEach(ctx context.Context, node *fabric.Node, f workFunc) error {
 	return workElection(node).Each(ctx, election.Every(5*time.Second), func(ctx context.Context, _ *election.Term, _ time.Time) error { return f(ctx) })
 }
 
+func runEachPeriod(ctx context.Context, node *fabric.Node, f workFunc) error {
+	return workElection(node).EachPeriod(ctx, election.Every(5*time.Second), func(ctx context.Context, _ *election.Term, _, _ time.Time) error { return f(ctx) })
+}
+
 func runCampaign(ctx context.Context, node *fabric.Node, f workFunc) error {
 	term, err := workElection(node).Campaign(ctx)
 	if err != nil {

@@ -27,6 +27,7 @@ var (
 		fabric.Node.SetMeta fabric.Node.SetMetaKey fabric.Node.DeleteMetaKey
 		election.Election.Campaign election.Election.Try election.Election.Lead election.Election.Delete
 		election.Election.Once election.Election.OnceAt election.Election.RunNow election.Election.Each
+		election.Election.EachPeriod
 		lock.Locker.Acquire lock.Locker.TryAcquire lock.Locker.Do
 		balance.Join balance.Run balance.Group.Changes balance.Group.Shares balance.Group.SetWorkers
 		balance.Group.SetReady balance.Group.Drain balance.Group.Request balance.Group.RequestMsg

@@ -72,6 +72,14 @@ func (c *outageCell) withJob() *outageCell {
 	return c
 }
 
+// withPeriods stores a job that covers every period.
+func (c *outageCell) withPeriods() *outageCell {
+	ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
+	defer cancel()
+	_ = runEachPeriod(ctx, c.b, noWork) // it ends with ctx
+	return c
+}
+
 // withCandidate makes b campaign.
 func (c *outageCell) withCandidate() *outageCell {
 	c.background(func(ctx context.Context) {

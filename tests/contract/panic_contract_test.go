@@ -255,6 +255,9 @@ var panicRows = []struct {
 	{"election.Election.Each", func(p *panicCall) {
 		workElection(p.node).Each(p.ctx, election.Every(time.Second), func(context.Context, *election.Term, time.Time) error { p.f(); return nil })
 	}},
+	{"election.Election.EachPeriod", func(p *panicCall) {
+		workElection(p.node).EachPeriod(p.ctx, election.Every(time.Second), func(context.Context, *election.Term, time.Time, time.Time) error { p.f(); return nil })
+	}},
 	{"election.Election.Each in the schedule of a candidate", eachWithPanickySchedule(election.Candidate)},
 	{"election.Election.Each in the schedule of a leader", eachWithPanickySchedule(election.Leading)},
 	{"election.Step", func(p *panicCall) {

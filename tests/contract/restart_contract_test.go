@@ -366,6 +366,11 @@ var restartRows = []struct {
 			return runEach(ctx, node, func(context.Context) error { worked(); return nil })
 		}, func(ctx context.Context) { workElection(c.otherThan(node)).AskRun(ctx) }) // the peer may win every regular run
 	}},
+	{name: "election.Election.EachPeriod", create: func(c *restartCell, node *fabric.Node) restartable {
+		return c.running(func(ctx context.Context, worked func()) error {
+			return runEachPeriod(ctx, node, func(context.Context) error { worked(); return nil })
+		}, func(ctx context.Context) { workElection(c.otherThan(node)).AskRun(ctx) })
+	}},
 
 	{name: "lock.Locker.Acquire", exclusive: true, create: restartLock(func(ctx context.Context, l *lock.Locker) (*lock.Lock, error) {
 		return l.Acquire(ctx, "work")

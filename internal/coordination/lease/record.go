@@ -183,6 +183,8 @@ type JobReport struct {
 	RetryInMS int64 `json:"retry_in_ms,omitempty"`
 	// Skipped is set, without a Result, if the holder skipped the times that had passed during the previous run.
 	Skipped bool `json:"skipped,omitempty"`
+	// LeftOut describes the period of a canceled run, for people, if the job covers every period.
+	LeftOut string `json:"left_out,omitempty"`
 }
 
 // Held reports whether the record names a holder.

@@ -37,8 +37,12 @@ const (
 	ResumeJob Action = "resume"
 )
 
-// CancelJob means that a run of the job Name was canceled between two attempts.
+// CancelJob means that a run of the job Name was canceled between two attempts. Detail is the
+// period that this leaves out, if the job covers every period.
 const CancelJob Action = "cancel"
+
+// ResetJob means that the job Name was moved to the period that contains the time in Detail.
+const ResetJob Action = "reset_job"
 
 // ResetConsumer means that the consumer group Name was moved to the position in Detail.
 const ResetConsumer Action = "reset"

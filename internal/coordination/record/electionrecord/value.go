@@ -5,6 +5,7 @@ package electionrecord
 
 import (
 	"encoding/json"
+	"strings"
 	"time"
 )
 
@@ -24,6 +25,27 @@ const LateTolerance = 5 * time.Minute
 // LostJobText is the failure of a missed run whose time has passed while the job's record was lost.
 // It is stored, and package status recognizes it, so it must not change.
 const LostJobText = "missed: NATS lost the job's record, so it is unknown whether the job ran"
+
+// everyPeriodSuffix ends the ID of a schedule whose job covers every period. Hosts of Each and of
+// EachPeriod therefore have different schedules, and one kind stands by, also in release 0.22.0.
+// The suffix is stored, so it must not change.
+const everyPeriodSuffix = ", every period"
+
+// ScheduleID returns the text by which the hosts of a job compare their schedules.
+func ScheduleID(schedule string, everyPeriod bool) string {
+	if everyPeriod {
+		return schedule + everyPeriodSuffix
+	}
+	if strings.HasSuffix(schedule, everyPeriodSuffix) { // a program's own text must not look like the suffix
+		return schedule + "."
+	}
+	return schedule
+}
+
+// CutEveryPeriod returns the schedule of an ID, and whether its job covers every period.
+func CutEveryPeriod(id string) (schedule string, everyPeriod bool) {
+	return strings.CutSuffix(id, everyPeriodSuffix)
+}
 
 // ParseJob parses the value [JobValue]. A nil value is a job that has never run.
 //
