@@ -23,8 +23,10 @@ func actionEvents(p kv.Past) []Event {
 	case actionrecord.ResumeJob:
 		e.Type, e.Text = JobResumed, fmt.Sprintf("%s resumed %s", r.PID, r.Name)
 	case actionrecord.CancelJob:
-		e.Type, e.Text = JobRan, fmt.Sprintf("%s canceled %s between two attempts", r.PID, r.Name)
+		e.Type, e.Text = JobRan, fmt.Sprintf("%s canceled %s between two attempts%s", r.PID, r.Name, leftOutText(r.Detail))
 		e.Reason = string(Canceled)
+	case actionrecord.ResetJob:
+		e.Type, e.Text = Reset, fmt.Sprintf("%s reset job %s to %s", r.PID, r.Name, r.Detail)
 	case actionrecord.ResetConsumer:
 		e.Type, e.Text = Reset, fmt.Sprintf("%s reset consumer group %s to %s", r.PID, r.Name, r.Detail)
 	default:

@@ -79,7 +79,7 @@ func jobText(name string, r lease.JobReport) string {
 	case result == Interrupted:
 		return fmt.Sprintf("%s was interrupted on %s, because its process was stopped", name, r.By)
 	case result == Canceled:
-		return fmt.Sprintf("%s was canceled on %s", name, r.By)
+		return fmt.Sprintf("%s was canceled on %s%s", name, r.By, leftOutText(r.LeftOut))
 	case result == GivenUp:
 		return fmt.Sprintf("%s was abandoned after %d attempts, the last on %s", name, election.MaxAttempts, r.By)
 	case result == Missed && r.Failure == electionrecord.LostJobText:
@@ -88,6 +88,15 @@ func jobText(name string, r lease.JobReport) string {
 		return fmt.Sprintf("%s was missed: no host was running in time", name)
 	}
 	return fmt.Sprintf("%s was interrupted on %s, because its process crashed or lost its lease", name, r.By)
+}
+
+// leftOutText returns the end of a sentence about a cancellation. period is empty unless the job
+// covers every period.
+func leftOutText(period string) string {
+	if period == "" {
+		return ""
+	}
+	return ", which leaves out the period from " + errtext.OneLine(period)
 }
 
 // span returns how long a job took, for people: "40 s", "12 min", "2 h 5 min".

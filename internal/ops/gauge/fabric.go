@@ -30,7 +30,8 @@ var (
 	JobSuccess          = &Family{Name: "job_last_success_timestamp", Unit: "seconds", Help: "When the job last succeeded, in Unix time.", Labels: []string{"job_name"}}
 	JobDuration         = &Family{Name: "job_last_duration", Unit: "seconds", Help: "The duration of the job's last completed run.", Labels: []string{"job_name"}}
 	JobFailed           = &Family{Name: "job_failed", Help: "1 if a run of the job failed, was abandoned or was missed, and none has succeeded since.", Labels: []string{"job_name"}}
-	JobOverdue          = &Family{Name: "job_overdue", Help: "1 if the job should have started again by now.", Labels: []string{"job_name"}}
+	JobOverdue          = &Family{Name: "job_overdue", Help: "1 if the job should have started again by now. For a job that covers every period, 1 while it is behind.", Labels: []string{"job_name"}}
+	JobCovered          = &Family{Name: "job_covered_timestamp", Unit: "seconds", Help: "The time up to which a job that covers every period has finished or left out its periods, in Unix time. Absent for other jobs.", Labels: []string{"job_name"}}
 	JobSlow             = &Family{Name: "job_slow", Help: "1 while a run has taken three times as long as the job's median, and at least five minutes longer.", Labels: []string{"job_name"}}
 	JobHosts            = &Family{Name: "job_hosts", Help: "Processes that follow the job's schedule. Absent if the job has no schedule, or if the number is unknown.", Labels: []string{"job_name"}}
 	JobScheduleConflict = &Family{Name: "job_schedule_conflict", Help: "1 while the job's hosts disagree on its schedule or time zone.", Labels: []string{"job_name"}}
@@ -64,7 +65,7 @@ var (
 	Mail       = []*Family{MailWaiting, DeadLetters}
 	FabricWide = []*Family{
 		Readable, Problems, ProblemCodes, ProblemObjects, Stalled, Led, PreemptionLoop, Unheld, Reserved,
-		JobSuccess, JobDuration, JobFailed, JobOverdue, JobSlow, JobHosts, JobScheduleConflict,
+		JobSuccess, JobDuration, JobFailed, JobOverdue, JobCovered, JobSlow, JobHosts, JobScheduleConflict,
 		Locks, LockHolders, LockWaiters, LockLongestWait,
 		SeatsTaken, SeatsWaiting, Behind, Oldest, StuckKeys, PostponedKeys, Skipped, StreamMembers, Failing, LastSkip, StreamLost, LastLoss,
 		PossiblyLost, InvalidPartition,
@@ -176,6 +177,9 @@ func jobSamples(j status.Job) (all []Sample) {
 	add(JobDuration, j.LastTook.Seconds())
 	add(JobFailed, boolValue(j.Failing))
 	add(JobOverdue, boolValue(j.Overdue))
+	if !j.Covered.IsZero() {
+		add(JobCovered, unixSeconds(j.Covered))
+	}
 	add(JobSlow, boolValue(j.Slow))
 	add(JobScheduleConflict, boolValue(j.ScheduleConflict))
 	if len(j.Hosts) > 0 || j.NoHost {
