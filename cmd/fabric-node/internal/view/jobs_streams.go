@@ -50,8 +50,20 @@ func jobsTable(f *status.Fabric, all bool) *screen.Table {
 	return t
 }
 
-// nextRunText says when a job is next due.
+// nextRunText says when a job is next due, and how far a job that covers every period has come.
 func nextRunText(f *status.Fabric, j status.Job) string {
+	due := dueText(f, j)
+	if j.Covered.IsZero() {
+		return due
+	}
+	covered := "covered to " + screen.Age(max(f.Time.Sub(j.Covered), 0)) + " ago"
+	if due == "" {
+		return covered
+	}
+	return due + "; " + covered
+}
+
+func dueText(f *status.Fabric, j status.Job) string {
 	switch {
 	case j.Paused != nil && j.Paused.Until.IsZero():
 		return "paused"
@@ -59,6 +71,8 @@ func nextRunText(f *status.Fabric, j status.Job) string {
 		return "paused for " + screen.Age(j.Paused.Until.Sub(f.Time))
 	case j.Result == status.Retrying:
 		return "retry in " + screen.Age(max(j.RetryAt.Sub(f.Time), 0))
+	case j.Overdue && !j.Covered.IsZero():
+		return "behind"
 	case j.Overdue:
 		return "overdue"
 	case j.Next.IsZero():
