@@ -13,16 +13,26 @@ import (
 
 // A stateKeeper gives workers the states of their keys, and takes their changes.
 //
-// It reads a state with one request, which a deposed leader can answer with an old one. Two rules
-// keep such a stale read from having a result:
+// It reads a state without proof that it is current, and a deposed leader can reply with an old
+// one. Two rules keep such a stale read from having a result:
 //
 //   - The first batch with a message of the key compares the version that was read, even if the
 //     state has not changed: see state_batch.go. So no state, output or progress depends on it.
 //   - A failure or a postponement acts without a batch, so it counts only after isCurrent.
 type stateKeeper struct {
 	*memberEnv
-	client streamClient
-	cache  stateCache
+	client  streamClient
+	cache   stateCache
+	fetcher *stateFetcher // nil unless the states are in the stream of ownOutput
+}
+
+func newStateKeeper(env *memberEnv) *stateKeeper {
+	output := env.cfg.Output
+	k := &stateKeeper{memberEnv: env, client: streamClient{env.node, env.js, output.Stream}, cache: stateCache{maxBytes: env.cfg.Buffer}}
+	if output == ownOutput(env.node, env.cfg.Group) {
+		k.fetcher = &stateFetcher{client: k.client, progress: output.Progress, sem: make(chan struct{}, 1)}
+	}
+	return k
 }
 
 // acquire returns the entry of a key that a worker has taken, or nil if the group has no states.
@@ -47,7 +57,7 @@ func (k *stateKeeper) load(s *cachedState) (didRead bool, err error) {
 	if s == nil || s.loaded {
 		return false, nil
 	}
-	stored, err := k.client.readState(k.ctx, k.subject(s.key))
+	stored, err := k.read(s)
 	if err != nil {
 		return true, err
 	}
@@ -61,6 +71,19 @@ func (k *stateKeeper) load(s *cachedState) (didRead bool, err error) {
 	s.confirmed = false
 	s.loaded = true
 	return true, nil
+}
+
+func (k *stateKeeper) read(s *cachedState) (storedState, error) {
+	subject := k.subject(s.key)
+	if k.fetcher != nil {
+		k.mu.Lock()
+		cursorSeq := s.partition.outputCursorSeq
+		k.mu.Unlock()
+		if stored, ok := k.fetcher.fetch(k.ctx, subject, s.partition.id, cursorSeq); ok {
+			return stored, nil
+		}
+	}
+	return k.client.readState(k.ctx, subject)
 }
 
 func (k *stateKeeper) subject(key string) string {

@@ -72,26 +72,30 @@ func (s streamClient) currentMsg(ctx context.Context, subject string) (rawMsg, e
 		return s.getMsg(ctx, query)
 	}
 
-	nc := s.js.Conn()
-	replies, err := nc.SubscribeSync(nc.NewInbox())
+	request, err := json.Marshal(query)
 	if err != nil {
 		return rawMsg{}, err
 	}
-	defer replies.Unsubscribe()
-	m, err := s.getMsgVia(ctx, replies, query)
+	replies, err := s.requestMany("STREAM.MSG.GET", request, 2)
 	if err != nil {
 		return rawMsg{}, err
+	}
+	defer replies.close()
+	limited, cancel := context.WithTimeout(ctx, sendTimeout(MaxStateBytes))
+	defer cancel()
+	reply, err := replies.next(limited)
+	if err != nil {
+		return rawMsg{}, s.explainRefusal(err)
 	}
 
 	after, err := s.info(ctx)
 	if err != nil {
 		return rawMsg{}, err
 	}
-	further, _, err := replies.Pending()
-	if further > 0 || leaderOf(after.Cluster) != leaderOf(before.Cluster) {
+	if len(replies.msgs) > 0 || leaderOf(after.Cluster) != leaderOf(before.Cluster) {
 		return rawMsg{}, fmt.Errorf("%w: stream %s is changing its leader", errStaleRead, s.name)
 	}
-	return m, err
+	return parseRawMsg(reply.Data)
 }
 
 // awaitLeaderContact returns the stream's state from a leader that has heard from a majority since
@@ -113,21 +117,38 @@ func (s streamClient) awaitLeaderContact(ctx context.Context) (*jetstream.Stream
 	}
 }
 
-// getMsgVia is getMsg with the caller's subscription, in which further replies remain.
-func (s streamClient) getMsgVia(ctx context.Context, replies *nats.Subscription, which map[string]any) (rawMsg, error) {
-	query, err := json.Marshal(which)
-	if err != nil {
-		return rawMsg{}, err
-	}
-	if err := s.js.Conn().PublishRequest(s.apiSubject("STREAM.MSG.GET"), replies.Subject, query); err != nil {
-		return rawMsg{}, err
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, sendTimeout(MaxStateBytes))
-	defer cancel()
-	reply, err := replies.NextMsgWithContext(ctx)
-	if err != nil {
-		return rawMsg{}, s.explainRefusal(err)
-	}
-	return parseRawMsg(reply.Data)
+// A replyQueue has the replies to one request.
+type replyQueue struct {
+	sub  *nats.Subscription
+	msgs chan *nats.Msg // if it is full, nats.go drops further replies
 }
+
+// requestMany sends a request about the stream, and keeps up to size replies. The caller must close
+// the result.
+func (s streamClient) requestMany(verb string, query []byte, size int) (*replyQueue, error) {
+	nc := s.js.Conn()
+	msgs := make(chan *nats.Msg, size)
+	sub, err := nc.ChanSubscribe(nc.NewInbox(), msgs)
+	if err != nil {
+		return nil, err
+	}
+	if err := nc.PublishRequest(s.apiSubject(verb), sub.Subject, query); err != nil {
+		sub.Unsubscribe()
+		return nil, err
+	}
+	return &replyQueue{sub: sub, msgs: msgs}, nil
+}
+
+func (q *replyQueue) next(ctx context.Context) (*nats.Msg, error) {
+	select {
+	case m := <-q.msgs:
+		if m.Header.Get("Status") == "503" {
+			return nil, nats.ErrNoResponders
+		}
+		return m, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func (q *replyQueue) close() { q.sub.Unsubscribe() }

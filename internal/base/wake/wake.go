@@ -17,6 +17,14 @@ func (s Signal) Set() {
 	}
 }
 
+// Clear takes back a Set that nobody has received yet.
+func (s Signal) Clear() {
+	select {
+	case <-s:
+	default:
+	}
+}
+
 // A Queue carries values from any goroutines to the one that calls Run.
 type Queue[T any] struct {
 	added Signal
