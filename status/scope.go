@@ -24,7 +24,8 @@ const (
 	PartElections Part = "elections" // elections and jobs
 	PartGroups    Part = "groups"    // balance groups and consumer groups
 	PartLocks     Part = "locks"
-	PartMail      Part = "mail" // mailboxes and dead letters
+	PartValues    Part = "values" // the sets of shared values
+	PartMail      Part = "mail"   // mailboxes and dead letters
 )
 
 func (s Scope) check() error {
@@ -33,7 +34,7 @@ func (s Scope) check() error {
 		if s.Name != "" {
 			return names.Check("name", s.Name)
 		}
-	case "", PartLocks, PartMail:
+	case "", PartLocks, PartValues, PartMail:
 		if s.Name != "" {
 			return errors.New("set Only.Name only with PartElections or PartGroups")
 		}

@@ -189,5 +189,9 @@ func (f *Fabric) equalExceptTime(o *Fabric) bool {
 	}
 	now := *f
 	now.Time, now.Coordinator.leaseEnds = o.Time, o.Coordinator.leaseEnds
+	if now.Values.PercentUsed() == o.Values.PercentUsed() { // every renewal can change the bucket's size
+		now.Values.BucketBytes = o.Values.BucketBytes
+		now.Values.MaxBucketBytes = o.Values.MaxBucketBytes
+	}
 	return reflect.DeepEqual(&now, o)
 }

@@ -27,7 +27,7 @@ func Handler(node *fabric.Node, more ...prometheus.Collector) http.Handler {
 }
 
 // Fabric collects the state of the whole fabric from [status.Read]: problems, elections, groups, jobs,
-// streams, locks and durable messages. Any process can report these, so an alert fires even if the affected
+// streams, locks, values and durable messages. Any process can report these, so an alert fires even if the affected
 // processes are gone.
 //
 // Each scrape reads from NATS, with a timeout of 3 s. To limit the load on the server in a fabric of more

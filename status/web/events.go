@@ -226,7 +226,7 @@ func (p *Page) pastSnapshot(ctx context.Context, moment time.Time) (*status.Fabr
 		return nil, errors.New(outageReason(err))
 	}
 
-	for _, part := range []string{"jobs", "consumer groups", "locks", "mail"} {
+	for _, part := range []string{"jobs", "consumer groups", "locks", "shared values", "mail"} {
 		f.Unread = append(f.Unread, status.Unread{Part: part, Reason: "the history does not record them"})
 	}
 	return f, nil
@@ -309,6 +309,9 @@ func (p *Page) serveText(w http.ResponseWriter, r *http.Request) {
 	}
 	for _, l := range f.Locks.Busiest {
 		fmt.Fprintf(t, "lock %s\t%d of %d held, %d waiting\n", stripControls(l.Name), l.Held, l.Limit, l.Waiting)
+	}
+	for _, set := range f.Values.Sets {
+		fmt.Fprintf(t, "set %s\t%d of %d keys, %d bytes\n", set.Name, set.Keys, f.Values.MaxKeys, set.Bytes)
 	}
 	for _, g := range f.Groups {
 		fmt.Fprintf(t, "%s\t%d of %d held\n", g.Name, g.Held, g.Total)

@@ -142,7 +142,7 @@ func TestPageShowsNoOtherMomentInThePast(t *testing.T) {
 	c.link.Heal()
 	b.until("#headline", "As it was at ")
 	b.until("#leaders", "first")
-	b.until("#problems", "Cannot show the jobs, consumer groups, locks and mail")
+	b.until("#problems", "Cannot show the jobs, consumer groups, locks, shared values and mail")
 	b.until("#problems", "Now: ")
 	b.becomes(`String(/^\(\d\) shop/.test(document.title))`, "true")
 	if got := b.eval("document.getElementById('jobs').textContent"); got != "" {

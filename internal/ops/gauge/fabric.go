@@ -17,7 +17,7 @@ var (
 	Readable       = &Family{Name: "status_readable", Help: "1 if this process could read the state of the whole fabric, else 0."}
 	Problems       = &Family{Name: "problems", Help: "Problems that fabric-node status shows, counting only root causes.", Labels: []string{"severity"}}
 	ProblemCodes   = &Family{Name: "problems_by_code", Help: "Problems that fabric-node status shows, including consequences. A code has a sample only while it occurs.", Labels: []string{"code"}}
-	ProblemObjects = &Family{Name: "problems_by_object", Help: "1 for each problem that fabric-node status shows, including consequences, for up to 100 objects per code. The object is the election, job, group, lock, member or server, and is empty for the whole fabric.", Labels: []string{"code", "severity", "object"}}
+	ProblemObjects = &Family{Name: "problems_by_object", Help: "1 for each problem that fabric-node status shows, including consequences, for up to 100 objects per code. The object is the election, job, group, lock, set, member or server, and is empty for the whole fabric.", Labels: []string{"code", "severity", "object"}}
 	Stalled        = &Family{Name: "stalled", Help: "1 while NATS does not accept writes, so that no member can renew its lease."}
 	Led            = &Family{Name: "election_led", Help: "1 if the election has a leader, 0 if its leader failed and no candidate has taken over. After a resignation, 0 for a service and otherwise absent. Absent for jobs.", Labels: []string{"election"}}
 	PreemptionLoop = &Family{Name: "election_preemption_loop", Help: "1 while a preferred candidate keeps taking over and failing. Absent otherwise.", Labels: []string{"election"}}
@@ -41,6 +41,12 @@ var (
 	LockHolders     = &Family{Name: "lock_holders", Help: "Holders of locks, possibly of a sample of 1000 locks."}
 	LockWaiters     = &Family{Name: "lock_waiters", Help: "Callers that wait for a lock, possibly of a sample of 1000 locks."}
 	LockLongestWait = &Family{Name: "lock_longest_wait", Unit: "seconds", Help: "How long the oldest request for a lock has waited, possibly in a sample of 1000 locks, or 0 if none waits."}
+
+	SetKeys           = &Family{Name: "value_set_keys", Help: "Keys in the set of shared values. Of more than 1000 sets, only the 1000 with the most keys have samples.", Labels: []string{"set"}}
+	SetBytes          = &Family{Name: "value_set_bytes", Help: "The sum of the lengths of the set's values.", Labels: []string{"set"}}
+	SetKeysLimit      = &Family{Name: "value_set_limit_keys", Help: "How many keys each set can have. Absent if there is no set."}
+	ValuesBucket      = &Family{Name: "values_bucket_bytes", Help: "The size of the whole bucket, which is what limits shared values. Absent if there is no set."}
+	ValuesBucketLimit = &Family{Name: "values_bucket_limit_bytes", Help: "The size of the bucket from which no shared value can be added or become longer. Absent if there is no set."}
 
 	SeatsTaken   = &Family{Name: "seats_taken", Help: "Slots of lead --at-most that are in use.", Labels: []string{"limit"}}
 	SeatsWaiting = &Family{Name: "seats_waiting", Help: "Processes waiting for a slot of lead --at-most.", Labels: []string{"limit"}}
@@ -67,6 +73,7 @@ var (
 		Readable, Problems, ProblemCodes, ProblemObjects, Stalled, Led, PreemptionLoop, Unheld, Reserved,
 		JobSuccess, JobDuration, JobFailed, JobOverdue, JobCovered, JobSlow, JobHosts, JobScheduleConflict,
 		Locks, LockHolders, LockWaiters, LockLongestWait,
+		SetKeys, SetBytes, SetKeysLimit, ValuesBucket, ValuesBucketLimit,
 		SeatsTaken, SeatsWaiting, Behind, Oldest, StuckKeys, PostponedKeys, Skipped, StreamMembers, Failing, LastSkip, StreamLost, LastLoss,
 		PossiblyLost, InvalidPartition,
 	}
@@ -79,6 +86,8 @@ const (
 	// maxElectionSamples limits the samples of elections that have a leader, because a program may use an
 	// unbounded number of names.
 	maxElectionSamples = 1000
+	// maxSetSamples does the same for the sets of shared values.
+	maxSetSamples = 1000
 	// readTimeout limits one read of the fabric, and cacheTTL is how long its result is reused.
 	readTimeout = 3 * time.Second
 	cacheTTL    = time.Second
@@ -156,6 +165,7 @@ func SamplesOf(f *status.Fabric) (all []Sample) {
 		add(MailWaiting, float64(waiting))
 		add(DeadLetters, float64(f.DeadLetters))
 	}
+	all = append(all, valueSamples(f.Values)...)
 	for _, j := range f.Jobs {
 		all = append(all, jobSamples(j)...)
 	}
@@ -165,6 +175,24 @@ func SamplesOf(f *status.Fabric) (all []Sample) {
 	}
 	for _, s := range f.Streams {
 		all = append(all, streamSamples(s, f.Time)...)
+	}
+	return all
+}
+
+func valueSamples(v status.Values) (all []Sample) {
+	add := func(f *Family, n int64, labels ...string) { all = append(all, Sample{f, float64(n), labels}) }
+	if v.MaxBucketBytes > 0 {
+		add(ValuesBucket, v.BucketBytes)
+		add(ValuesBucketLimit, v.MaxBucketBytes)
+	}
+	if len(v.Sets) > 0 {
+		add(SetKeysLimit, int64(v.MaxKeys))
+	}
+
+	sets := slices.SortedStableFunc(slices.Values(v.Sets), func(a, b status.ValueSet) int { return cmp.Compare(b.Keys, a.Keys) })
+	for _, set := range sets[:min(len(sets), maxSetSamples)] {
+		add(SetKeys, int64(set.Keys), set.Name)
+		add(SetBytes, set.Bytes, set.Name)
 	}
 	return all
 }

@@ -228,6 +228,7 @@ func (w *Watcher) At(ctx context.Context, moment time.Time) (*status.Fabric, err
 			then.Time, then.Mail, then.Problems, then.DeadLetters = moment, []status.Mail{}, []status.Problem{}, 0
 			then.Jobs, then.Streams, then.Unread = []status.Job{}, []status.Stream{}, nil // they change between the kept snapshots
 			then.Locks = status.Locks{Busiest: []status.Lock{}}
+			then.Values = status.Values{Sets: []status.ValueSet{}}
 			then.Members = slices.Clone(f.Members)
 			for i := range then.Members {
 				then.Members[i].Vitals, then.Members[i].Silent, then.Members[i].Mail = nil, false, 0

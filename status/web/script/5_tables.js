@@ -1,6 +1,6 @@
-// The tables of jobs, consumer groups, locks and members.
+// The tables of jobs, consumer groups, locks, shared values and members.
 
-const maxListedJobs = 12, maxListedConsumers = 12, maxListedStuckKeys = 5, maxListedLocks = 8, maxListedDepartures = 8
+const maxListedJobs = 12, maxListedConsumers = 12, maxListedStuckKeys = 5, maxListedLocks = 8, maxListedSets = 8, maxListedDepartures = 8
 const maxNamesInCell = 4
 
 // renderTable fills a table, and hides its section if there are no rows.
@@ -145,6 +145,19 @@ function renderLocks(f) {
   renderTable('locks', [...tableRows(listed, row), ...(note ? [noteRow('unlisted locks', note)] : [])])
   $('lock-totals').textContent = `${formatNumber(names)} in use, ${plural(locks.waiting, 'waiter')}` +
     (names > locks.busiest.length ? `; the busiest are listed` : '')
+}
+
+// renderValues lists the sets of shared values. If the list has to be cut off, the sets come first that are closest to a limit.
+function renderValues(f) {
+  const { sets, max_keys: maxKeys, bucket_bytes: used, max_bucket_bytes: room } = f.values
+  const fill = set => Math.max(set.keys / maxKeys, room ? set.bytes / room : 0)
+  const listed = shortList(sets, { noun: 'sets', limit: maxListedSets, textsOf: set => [set.name], priority: set => sets.length > maxListedSets ? fill(set) : 0 })
+  const isFilling = set => f.problems.some(p => p.code === 'values_filling' && [p.set, ...p.also ?? []].includes(set.name))
+  renderTable('sets', tableRows(listed, set => keyed(el('tr', '',
+    td('', set.name),
+    td(isFilling(set) ? 'num full' : 'num', `${formatNumber(set.keys)} of ${formatNumber(maxKeys)}`),
+    td('num', formatNumber(set.bytes))), set.name)))
+  $('value-totals').textContent = plural(sets.length, 'set') + (room ? `, ${Math.min(100, Math.floor(100 * used / room))}\u202f% of their room used` : '')
 }
 
 const metaText = m => Object.entries(m.meta ?? {}).map(([key, value]) => `${key}=${value}`).join(' ')

@@ -29,6 +29,7 @@ function renderFabric(f) {
   renderTable('jobs', jobRows(f))
   renderTable('streams', consumerRows(f))
   renderLocks(f)
+  renderValues(f)
   renderTable('rows', memberRows(f))
 }
 
@@ -36,7 +37,7 @@ function renderFabric(f) {
 function hideFabric() {
   $('work').hidden = true
   for (const id of ['sums', 'leaders', 'groups']) patchChildren($(id), [])
-  for (const id of ['jobs', 'streams', 'locks', 'rows']) renderTable(id, [])
+  for (const id of ['jobs', 'streams', 'locks', 'sets', 'rows']) renderTable(id, [])
 }
 
 // renderWithoutData says why the first snapshot has not arrived.

@@ -1,0 +1,31 @@
+package status
+
+import (
+	"slices"
+	"testing"
+)
+
+func TestValuesAreAProblemFromEightyPercent(t *testing.T) {
+	for _, tt := range []struct {
+		name        string
+		keys        int
+		bucketBytes int64
+		want        []string
+	}{
+		{"just below both limits", 3276, 799, nil},
+		{"many keys", 3277, 0, []string{"flags: the set flags has 3277 of at most 4096 keys"}},
+		{"many bytes", 1, 800, []string{": the room for shared values is 80% used: values can grow only until the bucket holds 1000 bytes"}},
+		{"beyond the limit", 1, 1200, []string{": the room for shared values is used up: values can grow only until the bucket holds 1000 bytes"}},
+	} {
+		f := Fabric{Values: Values{Sets: []ValueSet{{Name: "flags", Keys: tt.keys}}, MaxKeys: 4096, BucketBytes: tt.bucketBytes, MaxBucketBytes: 1000}}
+		f.findProblems()
+
+		var got []string
+		for _, p := range f.Problems {
+			got = append(got, p.object()+": "+p.Text)
+		}
+		if !slices.Equal(got, tt.want) {
+			t.Errorf("%s: the problems are %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}
