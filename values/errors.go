@@ -25,7 +25,7 @@ var (
 // errSharedToken refuses the first deletion, because the fault would otherwise show only when the
 // set has freed 4,096 keys: their highest token then locks out the holders of other partitions.
 var errSharedToken = fmt.Errorf("%w: a key cannot be deleted under the token of a partition or an index, "+
-	"because it would later fence out the holders of others; keep such data in Task.Put, or in a consumer group's state", fabric.ErrConfig)
+	"because it would later fence out the holders of others; keep such data in Task.Put, or in a consumer group's state (Consumer.HandleState)", fabric.ErrConfig)
 
 // errFreeing means that a write must be retried when the deleted keys of its set have expired.
 var errFreeing = errors.New("the set is full, and its deleted keys are being freed")
