@@ -204,7 +204,7 @@ func TestFlushAfterBreak(t *testing.T) {
 		}
 		send := func() {
 			t.Helper()
-			mustSend(t, ctx, a, "b", []byte("x"))
+			mustFast(t, ctx, a, "b", []byte("x"))
 		}
 		broken(func() {})
 		mustFlush(t, ctx, a) // nothing was sent
@@ -233,7 +233,7 @@ func TestFlushAfterBreak(t *testing.T) {
 func waitAcrossBreak(t *testing.T, a, b *fabric.Node, la *natstest.Link, wait func() error) error {
 	t.Helper()
 	la.CutReplies()
-	mustSend(t, t.Context(), a, b.PID(), nil)
+	mustFast(t, t.Context(), a, b.PID(), nil)
 	done := natstest.Go(wait)
 	time.Sleep(time.Second) // in fake time
 	la.Kill()
@@ -457,7 +457,7 @@ func TestDrainedHandlerSends(t *testing.T) {
 func TestDrainNamesAnEarlierReconnect(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, la, _ := joinTwo(t, s)
-		mustSend(t, t.Context(), a, "b", nil)
+		mustFast(t, t.Context(), a, "b", nil)
 		la.Kill()
 		time.Sleep(time.Minute)
 

@@ -8,7 +8,7 @@ import (
 )
 
 // These steps must succeed for a test to show anything. The tests of package fabric_test take them, too.
-var MustSend, MustSendMsg, MustFlush, MustOpen = mustSend, mustSendMsg, mustFlush, mustOpen
+var MustSend, MustFast, MustSendMsg, MustFlush, MustOpen = mustSend, mustFast, mustSendMsg, mustFlush, mustOpen
 
 var StartServer = startServerWith
 
@@ -20,6 +20,11 @@ func mustSend(t testing.TB, ctx context.Context, n *Node, to PID, data []byte) {
 func mustSendMsg(t testing.TB, ctx context.Context, n *Node, m *Message) {
 	t.Helper()
 	natstest.Check(t, n.SendMsg(ctx, m))
+}
+
+func mustFast(t testing.TB, ctx context.Context, n *Node, to PID, data []byte) {
+	t.Helper()
+	mustSendMsg(t, ctx, n, &Message{To: to, Mode: Fast, Data: data})
 }
 
 func mustReliable(t testing.TB, ctx context.Context, n *Node, to PID, data []byte) {

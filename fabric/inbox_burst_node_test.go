@@ -43,7 +43,7 @@ func TestBurstWaitsBriefly(t *testing.T) {
 		go a.Handle(ctx, 1, accept)
 		for range 3 {
 			for range burst {
-				mustSend(t, ctx, a, "b", []byte("x"))
+				mustFast(t, ctx, a, "b", []byte("x"))
 			}
 			began := time.Now()
 			if _, err := b.Request(within(t, time.Minute), "a", nil); err != nil || time.Since(began) > 300*time.Millisecond {

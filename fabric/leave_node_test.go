@@ -153,7 +153,7 @@ func TestDrainWithoutReceivers(t *testing.T) {
 			stop()
 			<-first
 			for range 3 {
-				mustSend(t, t.Context(), a, "b", nil) // the node would confirm no other mode
+				mustFast(t, t.Context(), a, "b", nil) // the node would confirm no other mode
 			}
 			time.Sleep(time.Millisecond)
 			began := time.Now()

@@ -40,7 +40,7 @@ func joinLink(t *testing.T, s *natstest.Server, pid string, tune ...func(*fabric
 
 var within = natstest.Within
 
-var mustSend, mustSendMsg, mustFlush, mustOpen = fabric.MustSend, fabric.MustSendMsg, fabric.MustFlush, fabric.MustOpen
+var mustSend, mustFast, mustSendMsg, mustFlush, mustOpen = fabric.MustSend, fabric.MustFast, fabric.MustSendMsg, fabric.MustFlush, fabric.MustOpen
 
 // joinTwo joins a, over a link that can be cut, and b, which tuneB changes. It returns when a sees b.
 func joinTwo(t *testing.T, s *natstest.Server, tuneB ...func(*fabric.Config)) (a *fabric.Node, la *natstest.Link, b *fabric.Node) {

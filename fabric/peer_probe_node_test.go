@@ -123,7 +123,7 @@ func TestReconnectingMemberIsAlive(t *testing.T) {
 			changes := changesOf(a, "b")
 			link.Sever()
 			time.Sleep(20 * time.Millisecond)
-			mustSend(t, t.Context(), a, "b", nil)
+			mustFast(t, t.Context(), a, "b", nil)
 			time.Sleep(d)
 			link.Heal()
 			time.Sleep(3 * time.Second)
@@ -149,7 +149,7 @@ func TestMassFailureWaitsForLeases(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		for i := range victims {
 			crashAndAwaitDisconnect(victims[i], links[i])
-			mustSend(t, t.Context(), a, pids[i], nil)
+			mustFast(t, t.Context(), a, pids[i], nil)
 		}
 		if took := goneAfter(t, a, pids...); took < ttl*6/10 {
 			t.Errorf("4 of 5 were gone after %v, before their leases", took)
@@ -170,7 +170,7 @@ func TestEvidenceEndsNoLease(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			crashAndAwaitDisconnect(v, link)
 			began := time.Now()
-			mustSend(t, t.Context(), a, "v", nil)
+			mustFast(t, t.Context(), a, "v", nil)
 			if took := goneAfter(t, a, "v"); (took < time.Second) == leaseOnly {
 				t.Errorf("gone after %v", took)
 			}
@@ -220,7 +220,7 @@ func TestNoEvidenceAfterAReconnect(t *testing.T) {
 			expect(t, events, fabric.Reconnected)
 			time.Sleep(pause)
 			crashAndAwaitDisconnect(v, link)
-			mustSend(t, t.Context(), a, "v", nil)
+			mustFast(t, t.Context(), a, "v", nil)
 			if took := goneAfter(t, a, "v"); (took < time.Second) == (pause < 2*time.Second) {
 				t.Errorf("%v after the connection was back, v is gone after %v", pause, took)
 			}

@@ -26,7 +26,7 @@ func TestDeniedOnce(t *testing.T) {
 	ctx := deadline(t)
 	mustReliable(t, ctx, a, "b", nil)
 	for range fast {
-		mustSend(t, ctx, a, "b", nil)
+		mustFast(t, ctx, a, "b", nil)
 	}
 	var wg sync.WaitGroup
 	for range requests {
@@ -37,7 +37,7 @@ func TestDeniedOnce(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	mustSend(t, ctx, a, Everyone, nil) // the server reports it last
+	mustFast(t, ctx, a, Everyone, nil) // the server reports it last
 	got := map[uint64]int{}
 	for last := false; !last || got[1] == 0; { // the link may tell its own after that
 		u := <-told

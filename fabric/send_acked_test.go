@@ -101,6 +101,7 @@ func TestFullInboxIsReportedToAnySender(t *testing.T) {
 	told := make(chan Undeliverable, 10)
 	full := func(c *transportConfig) {
 		c.inbox = Inbox{Messages: 1}
+		c.mode = Fast
 		c.onUndeliverable = func(u Undeliverable) { told <- u }
 	}
 	a, b := startNode(t, connect(t, s), "a", nil, full), startNode(t, connect(t, s), "b", nil, full)
@@ -157,8 +158,8 @@ func TestTypes(t *testing.T) {
 	ctx := deadline(t)
 	types := []string{"", "A", "A", "", "Zz09", strings.Repeat("x", MaxType), "A"}
 	for _, typ := range types {
-		mustSendMsg(t, ctx, a, &Message{To: "b", Type: typ})
-		mustSendMsg(t, ctx, a, &Message{To: Everyone, Type: typ})
+		mustSendMsg(t, ctx, a, &Message{To: "b", Type: typ, Mode: Fast})
+		mustSendMsg(t, ctx, a, &Message{To: Everyone, Type: typ, Mode: Fast})
 	}
 	for i := range 2 * len(types) {
 		if m := receive(t, b); m.Type != types[i/2] || m.Mode != Fast {

@@ -193,7 +193,7 @@ func TestFlushReports(t *testing.T) {
 	ctx := deadline(t)
 	want := map[PID]error{"nobody": ErrNoPeer, "slow": ErrUnreachable, "joining": ErrUnreachable}
 	for _, to := range []PID{"nobody", "b", "slow", "joining"} {
-		mustSend(t, ctx, a, to, nil)
+		mustFast(t, ctx, a, to, nil)
 	}
 	err := a.Flush(ctx)
 	joined, ok := err.(interface{ Unwrap() []error })
@@ -299,7 +299,7 @@ func TestPassiveAndOff(t *testing.T) {
 			t.Errorf("%s: Broadcast = %v", name, err)
 		}
 		for _, to := range []PID{"p", "nobody"} {
-			if err := p.Send(ctx, to, nil); err != nil {
+			if err := p.SendMsg(ctx, &Message{To: to, Mode: Fast}); err != nil {
 				t.Errorf("%s: Send = %v", name, err)
 			}
 		}

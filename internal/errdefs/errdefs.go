@@ -17,6 +17,8 @@ var (
 	ErrOldServer    = errors.New("fabric: server too old")
 	ErrLimit        = errors.New("fabric: limit of the NATS user")
 
+	ErrUnreachable    = errors.New("fabric: peer unreachable")
+	ErrInboxFull      = errors.New("fabric: inbox full")
 	ErrUnknownOutcome = errors.New("fabric: outcome unknown")
 	ErrMailboxFull    = errors.New("fabric: mailbox full")
 	ErrNoMail         = errors.New("fabric: mail stream not available")

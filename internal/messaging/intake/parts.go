@@ -112,7 +112,10 @@ func (l *Link) beginPartial(a *Arrival) error {
 	if p.total > min(l.links.memory.limit, math.MaxInt) {
 		p.discard, a.Result = true, TooLarge
 	} else if !l.links.budgetFor(p.item.Kind).reserve(p.total, p.item.Kind, l) {
-		return errNoMemory
+		if !l.dropsBroadcast(a) {
+			return errNoMemory
+		}
+		p.discard, a.Result = true, Unwanted
 	}
 	l.partial = p
 	return nil

@@ -40,6 +40,10 @@ func (l *Link) Tick(now time.Time, incarnation uint64) (waits, suspect bool, why
 	if l.idle() && !l.IsStream() {
 		return false, false, why
 	}
+	if l.rests(now) {
+		l.pub.links.resting.Store(true)
+		return false, false, why
+	}
 	if l.idle() {
 		l.tickKeepalive(now)
 		// A queued writer goes on below, where unanswered keepalives make the receiver suspect. Otherwise the queued streams
@@ -61,6 +65,7 @@ func (l *Link) Tick(now time.Time, incarnation uint64) (waits, suspect bool, why
 	// slow network. Waiting a whole timeout for a frozen one would fail the requests behind it.
 	mayBeSlow := l.dest.requester != "" && !why.Bounced && why.SilentFor < l.pub.cfg.Timeout/2
 	why.Responded, why.MayHaveReceived = l.responded, reached
+	why.OnlyStandard = l.hasOnlyStandard()
 	return true, suspect && !mayBeSlow, why
 }
 
@@ -143,14 +148,20 @@ func (l *Link) Err() error {
 }
 
 // AwaitAcked waits until everything that was sent before the call is acknowledged, or until the link fails.
-func (l *Link) AwaitAcked(ctx context.Context) error { return l.awaitAcked(ctx, 0) }
+func (l *Link) AwaitAcked(ctx context.Context) error { return l.awaitAcked(ctx, 0, time.Now()) }
 
-// awaitAcked is AwaitAcked with a timeout as for awaitProgress.
-func (l *Link) awaitAcked(ctx context.Context, timeout time.Duration) error {
+// awaitAcked is AwaitAcked with a timeout as for awaitProgress. If only Standard messages are left,
+// it waits until Config.Timeout after the last ack of a message, or after since if that is later.
+func (l *Link) awaitAcked(ctx context.Context, timeout time.Duration, since time.Time) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for last := l.win.Next() - 1; l.err == nil && l.win.Acked() < last; {
-		if err := l.awaitProgress(ctx, timeout); err != nil {
+		limit := timeout
+		if l.hasOnlyStandard() {
+			silent := min(time.Since(since), time.Since(l.standard.ackedAt))
+			limit = max(l.pub.cfg.Timeout-silent, time.Nanosecond)
+		}
+		if err := l.awaitProgress(ctx, limit); err != nil {
 			return fmt.Errorf("%s has not acknowledged everything: %w", l.dest.PID, err)
 		}
 	}

@@ -57,6 +57,7 @@ type Suspicion struct {
 	TimedOut        bool          // it bounced, and there has been no ack for unreachableTimeout
 	Responded       bool          // the receiver has sent an ack at some time
 	MayHaveReceived bool          // a message may have reached the receiver
+	OnlyStandard    bool          // all unacknowledged messages are Standard
 	SilentFor       time.Duration // time since the first unanswered probe
 }
 

@@ -84,13 +84,14 @@ func (l *Link) beginCheck(now time.Time) {
 		return // the link has no receiver yet
 	}
 	l.timer = newProbeTimer(now)
+	l.standard.bounced, l.standard.blockedSince = false, time.Time{} // those were about the earlier process
 	l.sendProbe()
 	l.check.probe = l.win.LastProbe()
 }
 
 // awaitCheck waits for the outcome of a check that is due or pending. It returns ErrLinkReplaced if
-// the link fails instead. timeout is as for awaitProgress. The caller holds l.mu.
-func (l *Link) awaitCheck(ctx context.Context, timeout time.Duration) error {
+// the link fails instead. The caller holds l.mu.
+func (l *Link) awaitCheck(ctx context.Context, opts sendOptions) error {
 	if l.check.due.Load() {
 		l.beginCheck(time.Now())
 	}
@@ -98,7 +99,7 @@ func (l *Link) awaitCheck(ctx context.Context, timeout time.Duration) error {
 		if l.err != nil {
 			return ErrLinkReplaced
 		}
-		if err := l.awaitProgress(ctx, timeout); err != nil {
+		if err := l.awaitAsSender(ctx, opts); err != nil {
 			return fmt.Errorf("%s may have restarted, and has not responded yet: %w", l.dest.PID, err)
 		}
 	}

@@ -231,7 +231,7 @@ func TestBufferReleasedDuringPublish(t *testing.T) {
 	l := newTestLink(t)
 	var x borrowedBuf
 	part := wire.Item{Kind: wire.KindPart, More: true, HasCRC: true, Data: make([]byte, wire.MaxPart)}
-	p := newLinkPacket(l, l.win.AssignSeq(part.Size()), &part, &x)
+	p := newLinkPacket(l, l.win.AssignSeq(part.Size()), &part, &sendOptions{borrowed: &x})
 	p.refs.Add(1) // Run's
 	l.unacked = append(l.unacked, p)
 	l.handleAck(window.State{Acked: 1}, "", now)

@@ -79,7 +79,7 @@ func (l *Link) AwaitSpace(ctx context.Context) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for l.err == nil && !l.hasRoom(1) {
-		if err := l.awaitRoom(ctx, 0); err != nil {
+		if err := l.awaitRoom(ctx, sendOptions{}); err != nil {
 			return 0, err
 		}
 	}
