@@ -25,7 +25,12 @@ type handlerScript struct {
 	// it is shortly before the lease expires, the handler returns two seconds later.
 	BlockUntil int64 `json:",omitempty"`
 	Hang       bool  `json:",omitempty"` // wait until the context is canceled
+	// PostponeUntil makes the handler postpone the message until sharedClock has reached this time.
+	PostponeUntil int64 `json:",omitempty"`
 }
+
+// postponeMessage is consume.Postpone. The previous release lacks that call, and fails instead.
+var postponeMessage = func(time.Duration) error { return errors.New("scripted delay") }
 
 func (s handlerScript) run(ctx context.Context, attempt int) error {
 	time.Sleep(s.Sleep)
@@ -35,6 +40,9 @@ func (s handlerScript) run(ctx context.Context, attempt int) error {
 	if s.Hang {
 		<-ctx.Done()
 		return ctx.Err()
+	}
+	if left := time.Duration(s.PostponeUntil - sharedClock()); s.PostponeUntil > 0 && left > 0 {
+		return postponeMessage(left)
 	}
 	if attempt <= s.FailAttempts || sharedClock() < s.FailUntil {
 		return errors.New("scripted failure")

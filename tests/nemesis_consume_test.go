@@ -34,6 +34,8 @@ const (
 
 var nemesisPartitioned = flag.Bool("nemesis.partitioned", false, "let the consume group read a partitioned stream")
 
+func init() { postponeMessage = consume.Postpone }
+
 // A consumeWorkload feeds the consume group of the nemesis, and acts as its operator.
 type consumeWorkload struct {
 	nm    *nemesis
@@ -106,8 +108,9 @@ func (w *consumeWorkload) publish(ctx context.Context, key string, script handle
 	return ack.Sequence, nil
 }
 
-// produce publishes messages until ctx ends. Most succeed at once. Some fail twice, some are slow enough to be still
-// running when their partition moves, and some wait behind the messages that need the operator.
+// produce publishes messages until ctx ends. Most succeed at once. Some fail twice, some are
+// postponed, some are slow enough to be still running when their partition moves, and some wait
+// behind the messages that need the operator.
 func (w *consumeWorkload) produce(ctx context.Context, rng *rand.Rand) {
 	for ; ctx.Err() == nil; pause.For(ctx, produceInterval) {
 		key, script := fmt.Sprint("key", rng.IntN(100)), handlerScript{}
@@ -120,6 +123,10 @@ func (w *consumeWorkload) produce(ctx context.Context, rng *rand.Rand) {
 			key = fmt.Sprint("poison", rng.IntN(2))
 		case n < 17:
 			key = fmt.Sprint("stuck", rng.IntN(len(w.stuck)))
+		case n < 22:
+			key = fmt.Sprint("paused", rng.IntN(30))
+			script.PostponeUntil = sharedClock() + int64(3*time.Second)
+			script.Sleep = time.Duration(rng.IntN(2)) * 300 * time.Millisecond // long enough for a straggler
 		}
 		_, _ = w.publish(ctx, key, script)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -150,7 +151,11 @@ func TestPermissionsConsume(t *testing.T) {
 				}
 				stop()
 			}()
+			var postponed atomic.Bool
 			if err := c.Handle(ctx, func(_ context.Context, m *consume.Message) error {
+				if !postponed.Swap(true) { // the delay outlasts a save, and the message is then read again
+					return consume.Postpone(300 * time.Millisecond)
+				}
 				m.Publish("bills."+m.Key, nil)
 				return nil
 			}); ctx.Err() != context.Canceled {
