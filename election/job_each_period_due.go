@@ -35,7 +35,7 @@ func (rec *jobRecord) decidePeriod(now time.Time, sched scheduleState) (run Run,
 
 	paused := rec.pause.ActiveAt(now)
 	wait := startAt.Sub(now)
-	if early := time.Until(run.Due) - maxClockDifference; early > max(wait, 0) {
+	if early := time.Until(run.Due.Add(-maxClockDifference)); early > max(wait, 0) {
 		if wait <= 0 {
 			sched.warnOnce("a period waits, because the server's clock is ahead of this host's; synchronize the clocks")
 		}
@@ -67,8 +67,8 @@ func (rec *jobRecord) decidePeriod(now time.Time, sched scheduleState) (run Run,
 	return Run{wait: min(wait, clockCheckInterval)}, false, nil
 }
 
-// selectPeriodSchedule is selectSchedule for a process that has called EachPeriod. If the job covers
-// every period afterwards, rec.Since is where its next period begins.
+// selectPeriodSchedule is selectSchedule for a process that has called EachPeriod. If the job
+// covers every period afterwards, rec.Since is where its next period begins.
 func (rec *jobRecord) selectPeriodSchedule(now time.Time, sched scheduleState) (own bool) {
 	if rec.coversEveryPeriod() {
 		rec.Since = rec.Covered()

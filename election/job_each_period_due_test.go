@@ -1,6 +1,7 @@
 package election
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -127,6 +128,36 @@ func TestAbandonedPeriodIsRetriedAtTheNextTime(t *testing.T) {
 	}
 	if got, want := finishDuePeriods(t, &rec, atHour(2), sched), "0-1+ 1-2"; got != want {
 		t.Errorf("at the next time, the periods are %q, want %q", got, want)
+	}
+}
+
+// untilNoon is a schedule that has the times 11:00 and 12:00.
+type untilNoon struct{}
+
+func (untilNoon) Next(t time.Time) time.Time {
+	for _, at := range []time.Time{atHour(11), atHour(12)} {
+		if at.After(t) {
+			return at
+		}
+	}
+	return time.Time{}
+}
+
+func TestPeriodsEndWithTheirSchedule(t *testing.T) {
+	sched := periodFollower(untilNoon{})
+	sched.warnOnce = func(message string) { t.Errorf("got the warning %q, want none", message) }
+	last := Run{From: atHour(11), Due: atHour(12), Began: atHour(12), Ended: atHour(12), RetryAt: atHour(12.1), Attempt: 1, Failure: "503"}
+	rec := jobRecord{Job: Job{Since: atHour(11), Schedule: sched.id, Runs: []Run{last}}}
+
+	retry, due, err := rec.decideScheduled(atHour(20), sched)
+	if !due || err != nil {
+		t.Fatalf("after a failure, decideScheduled = %v, %v, want a retry", due, err)
+	}
+
+	retry.Ended = retry.Began
+	rec.Runs = append(rec.Runs, retry)
+	if _, _, err := rec.decideScheduled(atHour(21), sched); !errors.Is(err, ErrNoTime) {
+		t.Errorf("after a success, decideScheduled = %v, want ErrNoTime", err)
 	}
 }
 

@@ -21,14 +21,14 @@ import (
 //
 // The error wraps [ErrTaken] if the job is running, so pause a busy job first. It wraps
 // [ErrNoElection] if no host has stored the job yet, and [ErrConfig] if the job does not use
-// EachPeriod, or from is zero or in the future. The node needs [fabric.RoleCandidate] with the
-// permissions for this election, and may be passive.
+// EachPeriod, or from is before 1970 or in the future. The node needs [fabric.RoleCandidate] with
+// the permissions for this election, and may be passive.
 func (e *Election) ResetJob(ctx context.Context, from time.Time) (err error) {
 	defer e.host.Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
 
 	switch {
-	case from.IsZero():
-		return e.publicError(fmt.Errorf("%w: a reset needs the time at which the job continues", ErrConfig))
+	case from.Unix() <= 0: // such a time was not set
+		return e.publicError(fmt.Errorf("%w: a reset needs the time at which the job continues, and got %s", ErrConfig, from.Format(time.RFC3339)))
 	case e.host.Session.OwnOnly():
 		return e.publicError(fabric.ErrNotCandidate)
 	}

@@ -75,6 +75,7 @@ func TestResetJob(t *testing.T) {
 			h.cover("b", time.Minute)
 			h.at(10)
 			expectRefusal("to the zero time", time.Time{}, election.ErrConfig)
+			expectRefusal("to the Unix time 0", time.Unix(0, 0), election.ErrConfig)
 			expectRefusal("to the future", h.timeOf(3600), election.ErrConfig)
 
 			h.at(65)
