@@ -25,11 +25,12 @@ function jobRows(f) {
     priority: j => failed(j) || j.overdue || troubled.has(j.name) ? 2 : j.paused || ['running', 'retrying'].includes(j.result) ? 1 : 0,
   })
   const ago = t => formatAge(t) + ' ago'
+  const failure = j => j.result === 'reset' ? '' : j.failure
   const next = j => {
     const left = t => formatDuration(Math.max(Date.parse(t) - serverNow(), 0))
     if (j.paused) return j.paused.until ? 'paused for ' + left(j.paused.until) : 'paused'
     if (j.retry_at) return 'retry in ' + left(j.retry_at)
-    if (j.overdue) return 'overdue'
+    if (j.overdue) return j.covered ? 'behind' : 'overdue'
     if (j.no_host) return 'no host'
     if (!j.next) return ''
     const wait = Date.parse(j.next) - serverNow()
@@ -37,7 +38,7 @@ function jobRows(f) {
   }
   return tableRows(jobs, j => keyed(el('tr', '',
     td('', j.name),
-    td(failed(j) ? 'nobody' : j.slow || j.leftovers_killed || j.retry_at ? 'full' : '', resultTexts[j.result] ?? j.result, j.failure ? ': ' : '', isolated(j.failure),
+    td(failed(j) ? 'nobody' : j.slow || j.leftovers_killed || j.retry_at ? 'full' : '', resultTexts[j.result] ?? j.result, failure(j) ? ': ' : '', isolated(failure(j)),
       j.leftovers_killed ? ', but leftovers killed' : '', j.skipped ? el('span', 'soft', ', next run skipped') : '',
       j.paused?.reason ? el('div', 'soft', 'paused: ', isolated(j.paused.reason)) : ''),
     td('wide tight', j.by),
@@ -46,7 +47,7 @@ function jobRows(f) {
     td('wide tight', j.success ? ago(j.success) : 'never'),
     td('wide tight', isolated(j.schedule), j.time_zone ? el('span', 'soft', ' ' + j.time_zone) : ''),
     td('wide', j.hosts?.length || j.no_host ? String(j.hosts?.length ?? 0) : ''),
-    td(j.overdue || j.no_host ? 'full tight' : 'tight', next(j))), j.name))
+    td(j.overdue || j.no_host ? 'full tight' : 'tight', next(j), j.covered ? el('div', 'soft', 'covered to ' + ago(j.covered)) : '')), j.name))
 }
 
 // backlogText formats the backlog of a consumer group, and marks it if it is only a bound.
