@@ -43,7 +43,7 @@ type countdown struct {
 // Start returns the Timer of the work that gets its requests from ctx. The caller must call
 // [Timer.End].
 func (d *Watchdog) Start(ctx context.Context, id ID, limits Limits) *Timer {
-	if ctx.Value(untimedKey{}) != nil {
+	if IsUntimed(ctx) {
 		return nil
 	}
 

@@ -120,3 +120,6 @@ type untimedKey struct{}
 // Untimed returns a context for which [Watchdog.Start] does nothing. It is for code of this module
 // that takes a lock or joins a group, and times the user's part of the work itself.
 func Untimed(ctx context.Context) context.Context { return context.WithValue(ctx, untimedKey{}, true) }
+
+// IsUntimed reports whether ctx comes from [Untimed].
+func IsUntimed(ctx context.Context) bool { return ctx.Value(untimedKey{}) != nil }
