@@ -15,7 +15,8 @@ import (
 //  2. The workers start those messages, for as long as backlog allows.
 //  3. The context of the handlers ends, FinishTimeout after the last start.
 //
-// A prompt call, which has no backlog, takes all steps at once: see work.Prompt.
+// A prompt call, which has no backlog, takes all steps at once: see work.Prompt. The call of a
+// balance group takes step 1 last: see handlerQueue.finish.
 type handlerCall struct {
 	runner *handlerRunner
 	queue  *handlerQueue // nil if the call reads the node's inbox
@@ -65,13 +66,13 @@ func (r *handlerRunner) newCall(ctx context.Context, q *handlerQueue, workers in
 	c.open, c.close = context.WithCancelCause(ctx)
 	c.ctx = c.open
 
-	// A balance group decides itself when its requests have finished.
 	starting := c.open
-	if prompt := work.IsPrompt(ctx) || q != nil && q.kind == groupQueue; !prompt {
-		c.backlog = r.draining.work.NewBacklog(c.open)
-		c.ctx, starting = c.backlog.Context(), c.backlog.Starting()
-		c.seal = once(c.stopAccepting)
-		c.follow(c.open, c.seal) // all workers may be busy
+	switch {
+	case q != nil && q.finish != nil:
+		c.beginBacklog(q.finish)
+	case !work.IsPrompt(ctx):
+		c.beginBacklog(c.open)
+		starting = c.backlog.Starting()
 	}
 	if q != nil { // a handler may run for long, and what is left should go elsewhere meanwhile
 		c.follow(starting, q.stop)
@@ -87,6 +88,14 @@ func (r *handlerRunner) newCall(ctx context.Context, q *handlerQueue, workers in
 		w.ctx = context.WithValue(ctx, workerKey{}, w)
 	}
 	return c
+}
+
+// beginBacklog puts the handlers under the rule for stopping. The end of finish asks them to finish.
+func (c *handlerCall) beginBacklog(finish context.Context) {
+	c.backlog = c.runner.draining.work.NewBacklog(finish)
+	c.ctx = c.backlog.Context()
+	c.seal = once(c.stopAccepting)
+	c.follow(c.open, c.seal) // all workers may be busy
 }
 
 // follow calls f when ctx ends, unless the call has ended by then.

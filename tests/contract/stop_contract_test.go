@@ -114,6 +114,9 @@ func TestStoppingCallAcceptsNothingNew(t *testing.T) {
 func TestDeadlineOfACallActsAtOnce(t *testing.T) {
 	natstest.Medium(t)
 	for _, row := range stopRows {
+		if strings.HasPrefix(row.name, "balance.Join") { // its context limits only the join
+			continue
+		}
 		natstest.RunBubble(t, row.name, func(t *testing.T, s *natstest.Server) {
 			ctx := natstest.Within(t, 15*time.Second)
 			c := newStopCell(ctx, t, s, row, stopBehaviors["gives up with nil"].work)
@@ -159,15 +162,14 @@ func TestStopContractIsComplete(t *testing.T) {
 	const endless = "its function never ends by itself, so it is told at once"
 	exemptions := map[string]string{
 		"election.Election.Lead": endless,
-		"balance.Run":            endless,
 		"balance.RunStatic":      endless,
-		"lock.Locker.Do":         "its function is a part of its caller's work, and gets that context",
 	}
 	runsWork := func(param string) bool {
 		return strings.HasPrefix(param, "func(") && strings.Contains(param, "context.Context") || strings.HasSuffix(param, "Handler")
 	}
 	checkTableIsComplete(t, publicFuncs(t), "stopRows", rows, exemptions, func(f publicFunc) bool {
-		return f.takesContext() && slices.ContainsFunc(f.params, runsWork)
+		hasHandlerInConfig := f.name == "balance.Join"
+		return f.takesContext() && slices.ContainsFunc(f.params, runsWork) || hasHandlerInConfig
 	})
 }
 

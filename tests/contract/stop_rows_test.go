@@ -6,10 +6,12 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/lock"
 )
 
 // A stopRow is one call that runs a user's handler or job.
@@ -35,12 +37,19 @@ var stopRows = []stopRow{
 	{"fabric.Node.Serve", runService, sendAnycast, (*stopCell).senderHasError},
 	{"fabric.Node.Serve inside Lead", runLeaderService, sendAnycast, (*stopCell).senderHasError},
 	{"fabric.Node.HandleTopic", runTopic, sendToTopic, nil},
+	{"balance.Join with OnRequest", runKeysUnderJoin, sendToKey, (*stopCell).senderHasError},
+	{"balance.Run with OnRequest", runKeysUnderRun, sendToKey, (*stopCell).senderHasError},
 	{"consume.Consumer.Handle", runConsumer, sendToStream, (*stopCell).isRepeated},
 	{"election.Election.Once", runOnce, nil, (*stopCell).isRepeated},
 	{"election.Election.OnceAt", runOnceAt, nil, (*stopCell).isRepeated},
 	{"election.Election.Each", runYearly, nil, (*stopCell).isRepeated},
 	{"election.Election.RunNow", runNow, nil, (*stopCell).isInterrupted},
 	{"election.Step", runFirstStep, nil, (*stopCell).isRepeated},
+	{"lock.Locker.Do inside a job", insideDo(runOnce), nil, (*stopCell).isRepeated},
+	{"lock.Locker.Do inside a step", insideDo(runFirstStep), nil, (*stopCell).isRepeated},
+	{"lock.Locker.Do inside Serve", insideDo(runService), sendAnycast, (*stopCell).senderHasError},
+	{"lock.Locker.Do inside a consumer", insideDo(runConsumer), sendToStream, (*stopCell).isRepeated},
+	{"lock.Locker.Do inside Handle with Durable", insideDo(runInbox), sendInMode(fabric.Durable), (*stopCell).isRepeated},
 }
 
 func asHandler(f workFunc) func(context.Context, *fabric.Message) ([]byte, error) {
@@ -69,6 +78,40 @@ func runLeaderService(ctx context.Context, node *fabric.Node, f workFunc) error 
 
 func runTopic(ctx context.Context, node *fabric.Node, f workFunc) error {
 	return node.HandleTopic(ctx, "work", 2, asHandler(f))
+}
+
+func keyGroup(f workFunc) balance.Config {
+	return balance.Config{Group: "keys", Partitions: 1, OnRequest: asHandler(f)}
+}
+
+// runKeysUnderJoin leaves the group when ctx ends, because the context of Join limits only the join.
+func runKeysUnderJoin(ctx context.Context, node *fabric.Node, f workFunc) error {
+	g, err := balance.Join(ctx, node, keyGroup(f))
+	if err != nil {
+		return err
+	}
+	select {
+	case <-ctx.Done():
+	case <-g.Context().Done():
+	}
+	return g.Leave(context.WithoutCancel(ctx))
+}
+
+func runKeysUnderRun(ctx context.Context, node *fabric.Node, f workFunc) error {
+	return balance.Run(ctx, node, keyGroup(f), func(ctx context.Context, _ *balance.Task) error {
+		<-ctx.Done()
+		return nil
+	})
+}
+
+// insideDo makes the function of run do its work under a lock.
+func insideDo(run func(context.Context, *fabric.Node, workFunc) error) func(context.Context, *fabric.Node, workFunc) error {
+	return func(ctx context.Context, node *fabric.Node, f workFunc) error {
+		locks := must(lock.New(node, lock.Config{}))
+		return run(ctx, node, func(ctx context.Context) error {
+			return locks.Do(ctx, "table", func(ctx context.Context, _ *lock.Lock) error { return f(ctx) })
+		})
+	}
 }
 
 // runConsumer allows one attempt, so that a message is repeated only if the stop has used none.
@@ -131,6 +174,13 @@ func sendRequest(ctx context.Context, client *fabric.Node) error {
 
 func sendAnycast(ctx context.Context, client *fabric.Node) error {
 	_, err := client.Anycast(ctx, "work", nil)
+	return err
+}
+
+func sendToKey(ctx context.Context, client *fabric.Node) error {
+	keys := must(balance.Observe(ctx, client, balance.Config{Group: "keys"}))
+	defer keys.Leave(ctx)
+	_, err := keys.Request(ctx, "ada", nil)
 	return err
 }
 

@@ -266,8 +266,8 @@ var mutants = []natstest.Mutant{
 		"assigned && parts.Has(key)", "(assigned || true) && parts.Has(key)", suite("balance", "RequestsHold")),
 	mutant("request: a partition moves while its handler runs", "balance/request_gate.go",
 		"if !kept(key, n) {", "if !kept(key, n) && false {", suite("balance", "RequestsHold")),
-	mutant("request: a handler outlives the lease", "balance/request.go",
-		"ctx, cancel = s.whileHeld(", "ctx, cancel = context.WithCancel(", suite("balance", "RequestEnds")),
+	mutant("request: a handler outlives the lease", "balance/request_handler.go",
+		"work.UnderLease(ctx, held)", "work.UnderLease(ctx, context.WithoutCancel(held))", suite("balance", "RequestEnds")),
 	mutant("a field of a record has another name", "internal/coordination/lease/record.go",
 		`json:"lease_ms"`, `json:"lease"`, suite("internal/coordination/lease", "TestGolden")),
 }

@@ -43,7 +43,7 @@ type PartialRelease struct {
 	Released   string `json:"released,omitempty"`
 	ReleasedAt uint64 `json:"released_at,omitempty"`
 	// Finishing, if it is not empty, says that the member is leaving, and works only on these
-	// partitions. It needs no epoch, because this membership never starts work again.
+	// partitions. It needs no epoch, because this membership never works on others again.
 	Finishing string `json:"finishing,omitempty"`
 }
 
