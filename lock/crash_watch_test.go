@@ -169,3 +169,58 @@ func TestManyCrashedWaitersCostTwoLeases(t *testing.T) {
 		release(t, successor(t, held, 2*ttl+ttl/5, waiter))
 	})
 }
+
+// The programs run so far apart that none can continue the check of the one before.
+func TestSecondShortProgramGetsTheLockOfACrashedHolder(t *testing.T) {
+	for name, acquire := range map[string]func(*lock.Locker, context.Context, string) (*lock.Lock, error){
+		"Acquire":    (*lock.Locker).Acquire,
+		"TryAcquire": (*lock.Locker).TryAcquire,
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			holder := join(t, s, "holder", mutex, guest)
+			holder.acquire(t, "x")
+			holder.crash()
+
+			for i, want := range []bool{false, true} {
+				time.Sleep(2 * ttl)
+				p := join(t, s, fmt.Sprint("run", i), mutex, guest)
+				_, err := acquire(p.Locker, natstest.Within(t, time.Second), "x")
+				natstest.Check(t, p.node.Leave(t.Context()))
+
+				if got := err == nil; got != want {
+					t.Errorf("program %d has got the lock: %t (%v), want %t", i+1, got, err, want)
+				}
+			}
+		})
+	}
+}
+
+func TestLeaveWaitsOnlyForTheCheckOfACrashedHolder(t *testing.T) {
+	for name, tt := range map[string]struct {
+		crashed bool
+		want    time.Duration
+	}{
+		"a live holder":    {want: 0},
+		"a crashed holder": {crashed: true, want: time.Second}, // half of the time to the deadline
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			holder := join(t, s, "holder", mutex, guest)
+			holder.acquire(t, "x")
+			if tt.crashed {
+				holder.crash()
+			}
+			time.Sleep(2 * ttl)
+			waiter := join(t, s, "waiter", mutex, guest)
+			if _, err := waiter.Acquire(natstest.Within(t, time.Second), "x"); err == nil {
+				t.Fatal("the waiter has got the lock within a second")
+			}
+
+			began := time.Now()
+			natstest.Check(t, waiter.node.Leave(natstest.Within(t, 2*time.Second)))
+
+			if got := time.Since(began).Round(time.Second / 2); got != tt.want {
+				t.Errorf("Leave took %v, want %v", got, tt.want)
+			}
+		})
+	}
+}

@@ -92,3 +92,68 @@ func TestLeaveWithoutAServerTakesBoundedTime(t *testing.T) {
 		}
 	})
 }
+
+// The handler watches only the lock's context, and has no error to report.
+func TestLeaveGivesTheLockOfAHandlerTime(t *testing.T) {
+	for name, underLock := range map[string]func(context.Context, process, func(*lock.Lock)) error{
+		"Acquire": func(ctx context.Context, p process, f func(*lock.Lock)) error {
+			held, err := p.Acquire(ctx, "x")
+			if err == nil {
+				f(held)
+				_ = held.Release(ctx)
+			}
+			return err
+		},
+		"Do": func(ctx context.Context, p process, f func(*lock.Lock)) error {
+			err := p.Do(ctx, "x", func(_ context.Context, held *lock.Lock) error { f(held); return nil })
+			if !errors.Is(err, fabric.ErrClosed) {
+				t.Errorf("Do = %v, want ErrClosed", err)
+			}
+			return nil
+		},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			a, client := join(t, s, "a", mutex), join(t, s, "client", mutex)
+			told := make(chan time.Time, 1)
+			go a.node.Handle(t.Context(), 1, func(ctx context.Context, _ *fabric.Message) ([]byte, error) {
+				return nil, underLock(ctx, a, func(held *lock.Lock) {
+					<-held.Context().Done()
+					told <- time.Now()
+				})
+			})
+			result := natstest.Go(func() error {
+				_, err := client.node.Request(natstest.Within(t, time.Minute), "a", nil)
+				return err
+			})
+			time.Sleep(time.Second)
+
+			began := time.Now()
+			natstest.Check(t, a.node.Leave(t.Context()))
+
+			if got := (<-told).Sub(began); got != fabric.DefaultFinishTimeout {
+				t.Errorf("the lock's context has ended after %v, want %v", got, fabric.DefaultFinishTimeout)
+			}
+			if _, failed := errors.AsType[*fabric.RemoteError](<-result); !failed {
+				t.Error("the requester has not got the handler's failure")
+			}
+		})
+	}
+}
+
+func TestLockThatOutlivesItsHandlerDelaysNoLeave(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := join(t, s, "a", mutex)
+		go a.node.Handle(t.Context(), 1, func(ctx context.Context, _ *fabric.Message) ([]byte, error) {
+			_, err := a.Acquire(ctx, "x")
+			return nil, err
+		})
+		natstest.Must(a.node.Request(t.Context(), "a", nil))(t)
+
+		began := time.Now()
+		natstest.Check(t, a.node.Leave(t.Context()))
+
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("Leave took %v, want at most 1s", took)
+		}
+	})
+}
