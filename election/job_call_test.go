@@ -320,6 +320,23 @@ func TestLossyValuesAreRefusedAtOnce(t *testing.T) {
 	})
 }
 
+func TestNoteAcceptsANilListOrMap(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		natstest.Must(electionWithGrace(t, join(t, s, "a"), 0).Once(t.Context(), time.Hour, func(ctx context.Context, term *election.Term) error {
+			natstest.Check(t, term.Note(ctx, new(map[string]int)))
+			natstest.Check(t, term.Note(ctx, &[]int{1}))
+			natstest.Check(t, term.Note(ctx, new([]int)))
+
+			list := []int{2}
+			natstest.Check(t, term.Last(ctx, &list))
+			if len(list) != 0 {
+				t.Errorf("Last = %v, want an empty list", list)
+			}
+			return nil
+		}))(t)
+	})
+}
+
 // Fake time begins at midnight in UTC, which is 19:00 on the day before in New York.
 func TestDueIsInTheZoneOfTheSchedule(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
