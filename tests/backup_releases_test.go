@@ -4,30 +4,33 @@ package tests
 
 import (
 	"bytes"
-	"flag"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
-	"github.com/natsfabric/natsfabric/internal/base/atomicfile"
 	"github.com/natsfabric/natsfabric/internal/nats/streamcopy"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 	"github.com/natsfabric/natsfabric/internal/ops/backup"
 )
 
-var makeBackup = flag.String("backup.make", "", "write a backup of the previous release's store to this new file")
-
-// sampleBackups has a file of each format, with the store from which it was made. They never change.
-var sampleBackups = map[string]string{"backup-format1.zip": "store-00fea13.zip"}
-
+// Each backup has the name of the store from which it was made, and never changes.
 func TestBackupsOfEarlierReleases(t *testing.T) {
 	natstest.Medium(t)
-	for sample, store := range sampleBackups {
-		_, facts := unpackStore(t, filepath.Join("testdata", store))
-		checkRestoredStore(t, natstest.Must(os.ReadFile(filepath.Join("testdata", sample)))(t), facts)
+	files := natstest.Must(filepath.Glob(filepath.Join("testdata", "backup-*.zip")))(t)
+	if !slices.Contains(files, backupFile) {
+		t.Fatalf("the backups are %v, want %s among them", files, backupFile)
+	}
+
+	for _, file := range files {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			_, facts := unpackStore(t, strings.Replace(file, "backup-", "store-", 1))
+			checkRestoredStore(t, natstest.Must(os.ReadFile(file))(t), facts)
+		})
 	}
 }
 
@@ -40,9 +43,6 @@ func TestStoresOfEarlierReleasesBackedUp(t *testing.T) {
 			src := backup.Source{Client: streamcopy.Client{Conn: s.Connect()}, Bucket: "fab_t_production", Release: "(devel)", Warn: t.Errorf}
 			natstest.Must(src.Save(natstest.Within(t, nodetest.WaitTimeout), &saved))(t)
 		})
-		if *makeBackup != "" && file == storeFile {
-			natstest.Check(t, atomicfile.Create(*makeBackup, saved.Bytes(), 0o644))
-		}
 		checkRestoredStore(t, saved.Bytes(), facts)
 	})
 }

@@ -5,9 +5,11 @@ package tests
 import (
 	"context"
 	"errors"
+	"maps"
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -17,13 +19,14 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
+	"github.com/natsfabric/natsfabric/values"
 )
 
 // storeJobPeriod is the period of the jobs in a store. It has not ended when a test opens the store
 // after ten years.
 const storeJobPeriod = 20 * 365 * 24 * time.Hour
 
-// storeWork has the previous release leave jobs and a consumer group on the server at url.
+// storeWork has the previous release leave jobs, a consumer group and values on the server at url.
 func storeWork(t *testing.T, url string) {
 	t.Helper()
 	program := natstest.Must(filepath.Abs("testdata/storework/main.go"))(t)
@@ -36,7 +39,7 @@ func storeWork(t *testing.T, url string) {
 	}
 }
 
-// checkWork continues the jobs and the consumer group of testdata/storework.
+// checkWork continues the jobs, the consumer group and the shared values of testdata/storework.
 func (o *openedStore) checkWork(n *fabric.Node) {
 	if !o.facts.HasWork {
 		return
@@ -45,6 +48,37 @@ func (o *openedStore) checkWork(n *fabric.Node) {
 	o.checkDueJobs(n)
 	o.checkPausedJob(n)
 	o.checkConsumerGroup(n)
+	if o.facts.HasValues {
+		o.checkValues(n)
+	}
+}
+
+// checkValues checks that all values are whole, that their tokens still refuse a former holder, and
+// that they can be changed.
+func (o *openedStore) checkValues(n *fabric.Node) {
+	ctx := natstest.Within(o.t, nodetest.WaitTimeout)
+	flags := natstest.Must(values.New(n, values.Config{Name: "flags"}))(o.t)
+	entries := natstest.Must(flags.List(ctx, ""))(o.t)
+
+	got := map[string]string{}
+	for _, e := range entries {
+		got[e.Key] = string(e.Value)
+	}
+	want := map[string]string{"small/v1.2": "on", "empty": "", "large": strings.Repeat("\x00page\xff", 2000), "fenced": "db-1"}
+	if !maps.Equal(got, want) {
+		o.t.Errorf("the set has %.20q, want %.20q", got, want)
+	}
+
+	for _, key := range []string{"fenced", "deleted"} {
+		if _, err := flags.Fenced(999).Put(ctx, key, []byte("late")); !errors.Is(err, values.ErrFenced) {
+			o.t.Errorf("Put of %s with a lower token = %v, want ErrFenced", key, err)
+		}
+	}
+	for _, e := range entries {
+		if _, err := flags.PutIf(ctx, e.Key, []byte("of today"), e.Revision); err != nil {
+			o.t.Errorf("PutIf of %s = %v, want nil", e.Key, err)
+		}
+	}
 }
 
 func (o *openedStore) job(n *fabric.Node, name string) *election.Election {

@@ -94,7 +94,7 @@ func TestBackupRefusesAControlUserBesideALoginInTheURL(t *testing.T) {
 	t.Setenv("FABRIC_CONTROL_PASSWORD", "p")
 	url := strings.Replace(natstest.Start(t).URL(), "//", "//ops:p@", 1)
 	expect(t, exit.Usage, "fabric", "backup", "-k", "t", "-s", url, "-")
-	expect(t, exit.Usage, "fabric", "restore", "-k", "t", "-s", url, "../../tests/testdata/backup-format1.zip").nowhere("has not finished")
+	expect(t, exit.Usage, "fabric", "restore", "-k", "t", "-s", url, "../../tests/testdata/backup-00fea13.zip").nowhere("has not finished")
 }
 
 func TestMigrateWarnsOfSources(t *testing.T) {
