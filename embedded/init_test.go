@@ -166,7 +166,7 @@ func TestWarnsOfAHostWithoutAPort(t *testing.T) {
 			}
 		}
 	})
-	start(t, embedded.Config{Credentials: files.Server, Addr: addr, Logger: logger})
+	start(t, embedded.Config{Credentials: files.Server, Addr: addr, Standalone: true, Logger: logger})
 	if want := []string{"nats.example.com", "nats://url.example.com:4222"}; !slices.Equal(got, want) {
 		t.Errorf("the server warns of %q, want %q", got, want)
 	}
