@@ -32,6 +32,7 @@ type callbackColumn struct {
 	move func(ctx context.Context, operator *fabric.Node) error
 
 	onlyMoves      bool // it differs from another column only in move
+	hasOutput      bool // it differs from another column only in its output
 	moveIsSilent   bool // a move does not cancel the function's context
 	lingers        bool // its context stays live for FinishTimeout after a request to finish
 	timedLate      bool // the time until it is overdue begins only when that context ends
@@ -53,6 +54,7 @@ var callbackColumns = []callbackColumn{
 	{name: "Do", run: runDo, drainWaits: true, returnsError: true, survivesAPanic: true},
 	{name: "Acquire", run: runAcquire, leaveStops: true},
 	{name: "Handle", run: runHandle, move: moveShare, moveIsSilent: true, lingers: true, timedLate: true, drainWaits: true, logsError: true},
+	{name: "Handle with Output", run: runHandleWithOutput, hasOutput: true},
 	{name: "Run", run: runTasks, move: moveShare, returnsError: true, logsError: true, survivesAPanic: true},
 	{name: "OnAssign", run: runInGroup(false), move: moveShare},
 	{name: "OnRevoke", run: runInGroup(true), move: moveShare},

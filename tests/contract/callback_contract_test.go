@@ -44,12 +44,16 @@ func TestCallbackContract(t *testing.T) {
 		{"hangs after a signal", func(c *callbackCell) { c.signal(); c.checkOverdue() }, awaited},
 		{"hangs during a move", func(c *callbackCell) { c.move(); c.checkOverdue() }, func(col callbackColumn) bool { return movable(col) && !col.moveIsSilent }},
 		{"hangs during Leave", func(c *callbackCell) { c.stopNode(c.a.Leave, time.Hour); c.checkOverdue() }, awaited},
+		{"late batch", (*callbackCell).checkLateBatch, func(col callbackColumn) bool { return col.hasOutput }},
 		{"returns in an outage", (*callbackCell).checkOutageIsNoHang, nil},
 		{"error", (*callbackCell).checkError, func(col callbackColumn) bool { return col.returnsError || col.logsError }},
 		{"panic", (*callbackCell).checkPanic, func(col callbackColumn) bool { return col.survivesAPanic }},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			for _, col := range callbackColumns {
+				if col.hasOutput && row.name != "late batch" {
+					continue
+				}
 				if (row.applies == nil || row.applies(col)) && (!col.onlyMoves || strings.Contains(row.name, "move")) {
 					natstest.RunBubble(t, col.name, func(t *testing.T, s *natstest.Server) { row.check(newCallbackCell(t, s, col)) })
 				}
