@@ -281,7 +281,7 @@ func TestRollingDeployFailsNoRequestToAKey(t *testing.T) {
 
 func TestThirtyRollingDeploysFailNoRequestToAKey(t *testing.T) {
 	natstest.Slow(t)
-	for _, style := range []shopStyle{onlyRequests, savesInOnRevoke, underRun} {
+	for _, style := range []shopStyle{onlyRequests, savesInOnRevoke, loadsInOnAssign, underRun} {
 		t.Run(string(style), func(t *testing.T) { deployShop(t, style, 30) })
 	}
 }
@@ -322,6 +322,9 @@ func deployShop(t *testing.T, style shopStyle, deploys int) {
 					replicas[i] = s.startReplica(pid, style)
 				}
 				time.Sleep(rand.N(500 * time.Millisecond))
+				if style == loadsInOnAssign { // a stop may stall while the last start still moves partitions
+					time.Sleep(3 * time.Second)
+				}
 
 				began := time.Now()
 				old.stop()
