@@ -22,6 +22,7 @@ var lastingCommands = map[string]string{
 	"job resume": noUndo,
 	"job run":    "the run has the lease of the process that hosts the job, so leave the flag out",
 	"job cancel": noUndo,
+	"job reset":  noUndo,
 	"job delete": noUndo,
 
 	"election transfer": noUndo,
