@@ -285,7 +285,7 @@ func TestWritersOfOneLongValueDoNotDefeatEachOther(t *testing.T) {
 	natstest.Long(t)
 	for name, tt := range map[string]struct{ nodes, writers, maxWrites int }{
 		"100 goroutines": {nodes: 1, writers: 100, maxWrites: 600},
-		"20 nodes":       {nodes: 20, writers: 20, maxWrites: 600},
+		"20 nodes":       {nodes: 20, writers: 20, maxWrites: 450},
 	} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			var sets []*values.Set
