@@ -36,7 +36,8 @@ func TestFinishedWorkIsFreed(t *testing.T) {
 		name         string
 		inGo, inPipe heapSetup // inPipe is nil if the protocol has no such operation
 	}{
-		{"fast", goSend(fabric.Message{To: "b"}), pipeSend(`"op":"send","to":"b","mode":"fast"`)},
+		{"standard", goSend(fabric.Message{To: "b"}), pipeSend(`"op":"send","to":"b","mode":"standard"`)},
+		{"fast", goSend(fabric.Message{To: "b", Mode: fabric.Fast}), pipeSend(`"op":"send","to":"b","mode":"fast"`)},
 		{"acked", goSend(fabric.Message{To: "b", Mode: fabric.Acked}), pipeSend(`"op":"send","to":"b"`)},
 		{"reliable", goSend(fabric.Message{To: "b", Mode: fabric.Reliable}), pipeSend(`"op":"send","to":"b","mode":"reliable"`)},
 		{"durable", goSend(fabric.Message{To: "b", Mode: fabric.Durable}), pipeSend(`"op":"send","to":"b","mode":"durable"`)},

@@ -31,7 +31,7 @@ func TestPipeCarriesHeaders(t *testing.T) {
 	a := startPipe(t, url, "-i", "a")
 
 	for _, op := range []string{
-		`"op":"send","to":"b","mode":"fast"`, `"op":"send","to":"b","mode":"acked"`,
+		`"op":"send","to":"b","mode":"standard"`, `"op":"send","to":"b","mode":"fast"`, `"op":"send","to":"b","mode":"acked"`,
 		`"op":"send","to":"b","mode":"reliable"`, `"op":"send","to":"b","mode":"durable"`,
 		`"op":"broadcast"`, `"op":"publish","topic":"prices"`,
 	} {

@@ -145,6 +145,7 @@ var lastOperations = map[string]struct {
 	flags   string
 	sends   bool // nothing waits for the line, so a signal can arrive before it is read
 }{
+	"standard send": {sends: true, prepare: lastMessages(`"op":"send","to":"peer","mode":"standard"`)},
 	"fast send":     {sends: true, prepare: lastMessages(`"op":"send","to":"peer","mode":"fast"`)},
 	"reliable send": {sends: true, prepare: lastMessages(`"op":"send","to":"peer","mode":"reliable"`)},
 	"acked send":    {sends: true, prepare: lastMessages(`"op":"send","to":"peer","mode":"acked"`)},

@@ -21,12 +21,14 @@ type endpoint struct {
 
 type openEndpoint func(t *testing.T, node *fabric.Node) endpoint
 
-func clusterEndpoint(t *testing.T, node *fabric.Node) endpoint {
-	n := natstest.Must(cluster.New(node, cluster.Config{}))(t)
-	return endpoint{
-		send:      func(text string) { natstest.Check(t, n.Send("2", []byte(text))) },
-		broadcast: func(text string) { n.Broadcast([]byte(text)) },
-		receive:   func() any { return string(natstest.Await(t, "a message", n.Inbox).Payload) },
+func clusterEndpoint(cfg cluster.Config) openEndpoint {
+	return func(t *testing.T, node *fabric.Node) endpoint {
+		n := natstest.Must(cluster.New(node, cfg))(t)
+		return endpoint{
+			send:      func(text string) { natstest.Check(t, n.Send("2", []byte(text))) },
+			broadcast: func(text string) { n.Broadcast([]byte(text)) },
+			receive:   func() any { return string(natstest.Await(t, "a message", n.Inbox).Payload) },
+		}
 	}
 }
 
@@ -62,7 +64,8 @@ func joinOver(t *testing.T, l *natstest.Link, pid fabric.PID) *fabric.Node {
 func TestAdaptersWhileTheReceiverReconnects(t *testing.T) {
 	natstest.Medium(t)
 	adapters := map[string]openEndpoint{
-		"cluster":                   clusterEndpoint,
+		"cluster":                   clusterEndpoint(cluster.Config{}),
+		"cluster in mode Standard":  clusterEndpoint(cluster.Config{Mode: fabric.Standard}),
 		"clustertalk":               clustertalkEndpoint,
 		"raft":                      raftEndpoint(raft.Config{}),
 		"raft with Peers":           raftEndpoint(raft.Config{Peers: []int{1, 2}}),

@@ -43,9 +43,10 @@ type benchmark struct {
 const msPerOp = "ms"
 
 var Benchmarks = []benchmark{
-	{"send", "messages/s", 1, send(fabric.Fast)},
+	{"send", "messages/s", 1, send(fabric.Standard)},
 	{"broadcast", "broadcasts/s", 1, (*Stage).broadcast},
 	{"request", "requests/s", 1, (*Stage).request},
+	{"fast", "messages/s", 1, send(fabric.Fast)},
 	{"reliable", "messages/s", 1, send(fabric.Reliable)},
 	{"durable", "messages/s", 1, (*Stage).Durable},
 	{"large", "MB/s", largeSize / 1e6, (*Stage).large},
@@ -77,12 +78,13 @@ lowest, which means that other programs were using the processors or the network
 
 WHAT is one or more of these. Without it, all are measured, which takes two minutes.
 
-  send       messages to one member
-  broadcast  messages to four members
+  send       messages to one member, in the default mode standard
+  broadcast  messages to four members, in the default mode
   request    requests, 64 at a time
-  reliable   retransmitted messages; nats.go only publishes
+  fast       messages to one member, in the mode fast, which can lose them as nats.go can
+  reliable   messages to one member, in the mode reliable
   durable    stored messages; nats.go uses PublishAsync and Consume
-  large      messages of 10 MB; nats.go publishes parts of 256 KiB
+  large      messages of 10 MB in the default mode; nats.go publishes parts of 256 KiB
   failover   time without a leader after a crash, with a lease of --ttl or 2s;
              nats.go uses a key with a TTL, and does not stop the old leader
   rebalance  time until four members have new shares after a fifth has left;

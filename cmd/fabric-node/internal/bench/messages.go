@@ -111,7 +111,7 @@ func send(mode fabric.Mode) func(*Stage, context.Context) (*comparison, error) {
 			return nil, err
 		}
 		node, err := s.fabricSendWorkload(ctx, 1, s.Size, func(ctx context.Context, from *fabric.Node, data []byte) error {
-			if mode == fabric.Fast {
+			if mode == fabric.Standard { // the call that most programs make
 				return from.Send(ctx, fabric.PID(receiver(0)), data)
 			}
 			return from.SendMsg(ctx, &fabric.Message{To: fabric.PID(receiver(0)), Mode: mode, Data: data})
@@ -172,7 +172,7 @@ func (s *Stage) large(ctx context.Context) (*comparison, error) {
 		return nil, err
 	}
 	node, err := s.fabricSendWorkload(ctx, 1, largeSize, func(ctx context.Context, from *fabric.Node, data []byte) error {
-		return from.SendMsg(ctx, &fabric.Message{To: fabric.PID(receiver(0)), Mode: fabric.Reliable, Data: data})
+		return from.Send(ctx, fabric.PID(receiver(0)), data)
 	})
 	return &comparison{plain: plain, fabric: node, maxOps: 4}, err
 }

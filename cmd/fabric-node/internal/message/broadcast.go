@@ -18,9 +18,11 @@ func NewBroadcast(a *cli.App) *cobra.Command {
 		Long: `Send a message to all members that accept messages, which those of lead and balance do not.
 DATA may be - to read stdin, or "" for an empty message. An empty fabric is not an error.
 
-With --mode acked, the command fails and names each listed member that did not receive
-the message. A member that is reconnecting may not be listed. With --mode durable, members
-with a mailbox receive it even if they are down.`,
+The command waits until each connected member has confirmed the message, and exits with 5
+if one has not within --timeout. A member that is reconnecting can miss the message without
+an error. With --mode acked, the command also fails for such a member while it is listed.
+With --mode durable, members with a mailbox receive the message even if they are down.
+With --mode fast, the command waits for no member.`,
 		Example: `  fabric-node broadcast -k shop "reload"
   fabric-node broadcast -k shop - <config.json`,
 		Args: cli.Exactly(0, 1, "DATA"),

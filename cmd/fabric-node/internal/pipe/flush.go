@@ -7,7 +7,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/coordination/inside"
 )
 
-// flush waits up to --timeout for the reliable and large messages in flight, which Leave would
+// flush waits up to --timeout for the confirmations of the messages in flight, which Leave would
 // drop. It returns how many it has reported as undeliverable. leavingSince is when the program was
 // asked to finish.
 func (b *bridge) flush(ctx context.Context, leavingSince time.Time) (undelivered int) {

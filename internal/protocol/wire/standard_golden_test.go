@@ -1,0 +1,46 @@
+package wire
+
+import (
+	"reflect"
+	"testing"
+
+	"github.com/natsfabric/natsfabric/internal/natstest"
+)
+
+func TestGoldenStandardMode(t *testing.T) {
+	g := natstest.OpenGolden(t, "level6/standard.txt")
+	check := func(name string, got any, ok bool, want any) {
+		t.Helper()
+		if !ok || !reflect.DeepEqual(got, want) {
+			t.Errorf("the %s is read as %+v, %v, want %+v", name, got, ok, want)
+		}
+	}
+	const nonce = "0123456789abcdefghijklmnopqrstuvwxyz"
+	receiver := nonce[:NonceLen]
+	send := LinkPosition{Link: Digest("link"), Seq: 70}
+
+	g.Bytes("names", []byte(HeaderStamp+" "+HeaderMarks+" "+TypePoll+" "+TypeCopy+" "+TypePosition+" "+CodeBroadcastFull))
+
+	wantStamp := Stamp{Broadcast: 100, Oldest: 63, Sends: string(AppendSend(nil, MemberKey("b"), send))}
+	stamp, ok := ParseStamp(string(g.Bytes("stamp", []byte(wantStamp.String()))))
+	check("stamp", stamp, ok, wantStamp)
+	listed, ok := stamp.SendTo(MemberKey("b"))
+	check("send in the stamp", listed, ok, send)
+
+	const wantMarks = MarkStandard | MarkBroadcast
+	check("code of the marks", ParseMarks(string(g.Bytes("marks", []byte(wantMarks.Code()))), 0), true, wantMarks)
+	named, ok := ParseStandardProbe(string(g.Bytes("probe", []byte(StandardProbeType(receiver)))))
+	check("probe", named, ok, receiver)
+
+	wantPoll := Poll{Nonce: receiver, Serial: 3, Start: 63, Last: 300, Send: send}
+	poll, ok := ParsePoll(g.Bytes("poll", wantPoll.Append(nil)))
+	check("poll", poll, ok, wantPoll)
+
+	wantCopy := Copy{Nonce: receiver, Number: 64, Frame: AppendItem(nil, &Item{Kind: KindBroadcast, ID: 9, Data: []byte("x")})}
+	copied, ok := ParseCopy(g.Bytes("copy", wantCopy.Append(nil)))
+	check("copy", copied, ok, wantCopy)
+
+	wantPosition := Position{Nonce: receiver, Poll: 3, First: 2, Next: 64, Lacks: 5, Rejected: 4, NeedsPoll: true}
+	position, ok := ParsePosition(g.Bytes("position", wantPosition.Append(nil)))
+	check("position", position, ok, wantPosition)
+}
