@@ -20,6 +20,14 @@ func TestResetJob(t *testing.T) {
 			h.at(200)
 			h.expectPeriods("60-120 120-180")
 		},
+		"wakes a host on the same node": func(h periodHosts) {
+			h.at(190)
+			h.cover("a", time.Minute)
+			h.at(195)
+			natstest.Check(h.t, elect(h.t, h.hosts["a"].node, h.cfg).ResetJob(h.t.Context(), h.timeOf(130)))
+			h.at(196)
+			h.expectPeriods("120-180")
+		},
 		"drops the backlog of a failing period": func(h periodHosts) {
 			h.digest.failsAt.Store(60)
 			h.cover("a", time.Minute)

@@ -16,7 +16,7 @@ import (
 func TestPageShowsThatAJobIsBehind(t *testing.T) {
 	natstest.Slow(t)
 	c := newTestFabric(t, web.Config{})
-	job := natstest.Must(election.New(c.join("a"), election.Config{Name: "invoices"}))(t)
+	job := natstest.Must(election.New(c.joinSteadily("a"), election.Config{Name: "invoices"}))(t)
 	go job.EachPeriod(t.Context(), election.Every(24*time.Hour), func(ctx context.Context, _ *election.Term, _, _ time.Time) error {
 		<-ctx.Done()
 		return ctx.Err()
@@ -28,5 +28,5 @@ func TestPageShowsThatAJobIsBehind(t *testing.T) {
 
 	b.until("#jobs", "behind")
 	b.until("#jobs", "covered to 10")
-	b.until("#problems", "invoices is behind")
+	b.until("#headline", "invoices is behind")
 }
