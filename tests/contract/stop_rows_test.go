@@ -43,6 +43,7 @@ var stopRows = []stopRow{
 	{"election.Election.Once", runOnce, nil, (*stopCell).isRepeated},
 	{"election.Election.OnceAt", runOnceAt, nil, (*stopCell).isRepeated},
 	{"election.Election.Each", runYearly, nil, (*stopCell).isRepeated},
+	{"election.Election.EachPeriod", runYearlyPeriods, nil, (*stopCell).isRepeated},
 	{"election.Election.RunNow", runNow, nil, (*stopCell).isInterrupted},
 	{"election.Step", runFirstStep, nil, (*stopCell).isRepeated},
 	{"lock.Locker.Do inside a job", insideDo(runOnce), nil, (*stopCell).isRepeated},
@@ -145,6 +146,12 @@ func (yearlySchedule) Next(after time.Time) time.Time {
 
 func runYearly(ctx context.Context, node *fabric.Node, f workFunc) error {
 	return workElection(node).Each(ctx, yearlySchedule{}, func(ctx context.Context, _ *election.Term, _ time.Time) error {
+		return f(ctx)
+	})
+}
+
+func runYearlyPeriods(ctx context.Context, node *fabric.Node, f workFunc) error {
+	return workElection(node).EachPeriod(ctx, yearlySchedule{}, func(ctx context.Context, _ *election.Term, _, _ time.Time) error {
 		return f(ctx)
 	})
 }
