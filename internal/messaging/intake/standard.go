@@ -8,10 +8,10 @@ import (
 )
 
 // isSmallStandard reports whether processStandard applies to the current item.
-func (a *Arrival) isSmallStandard(size uint64) bool {
-	ls := a.link.links
+func (l *Link) isSmallStandard(a *Arrival, size uint64) bool {
+	ls := l.links
 	whole := a.Item.Kind == wire.KindSend && !a.Item.More && size <= wire.MaxPart && int64(size) <= ls.memory.limit
-	return a.Marks == wire.MarkStandard && whole && !ls.cfg.PerSender && !a.link.isStream
+	return a.Marks == wire.MarkStandard && whole && !ls.cfg.PerSender && !l.isStream
 }
 
 // processStandard is processItem for a Standard send of one part. The send counts against the inbox

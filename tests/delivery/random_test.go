@@ -1,0 +1,168 @@
+package delivery
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/natstest/memcluster"
+)
+
+var seedRange = flag.String("seeds", "1-8", "the seeds of TestRandomDelivery: one, or a range such as 1-200")
+
+var members = []fabric.PID{"a", "b", "c", "d"}
+
+const (
+	guest        fabric.PID = "guest"
+	faultsInARun            = 5
+	// settleTime is enough for every repair and report after the last fault.
+	settleTime = 40 * time.Second
+)
+
+func TestRandomDelivery(t *testing.T) {
+	natstest.Long(t)
+	first, last, _ := strings.Cut(*seedRange, "-")
+	from := natstest.Must(strconv.ParseUint(first, 10, 64))(t)
+	to := natstest.Must(strconv.ParseUint(cmp.Or(last, first), 10, 64))(t)
+
+	for seed := from; seed <= to; seed++ {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			memcluster.Bubble(t, func(t *testing.T, c *memcluster.Cluster) {
+				r := &run{t: t, cluster: c, seed: seed, dice: rand.New(rand.NewPCG(seed, 0)), ledger: newLedger()}
+				r.play()
+			})
+		})
+	}
+}
+
+// A run is the scene of one seed.
+type run struct {
+	t       *testing.T
+	cluster *memcluster.Cluster
+	seed    uint64
+	dice    *rand.Rand
+	ledger  *ledger
+}
+
+func (r *run) play() {
+	for _, pid := range append(members, guest) {
+		r.start(pid)
+	}
+	time.Sleep(time.Second)
+
+	// The faults take turns in coming first, so that a few seeds have all of them.
+	for i := range faultsInARun {
+		f := faults[r.dice.IntN(len(faults))]
+		if i == 0 {
+			f = faults[r.seed%uint64(len(faults))]
+		}
+		r.t.Logf("%s: %s", time.Now().Format(clock), f.name)
+		f.inject(r)
+		time.Sleep(r.duration(5 * time.Second))
+	}
+
+	for _, p := range r.ledger.running() {
+		p.stopSending()
+	}
+	time.Sleep(settleTime)
+	r.sendLastBroadcasts()
+	r.ledger.check(r.t)
+	for _, p := range r.ledger.running() {
+		p.leave(r.t)
+	}
+}
+
+// sendLastBroadcasts checks that no fault has left a process deaf, not even the guest.
+func (r *run) sendLastBroadcasts() {
+	running := r.ledger.running()
+	for _, from := range running {
+		id := r.ledger.begin(from, fabric.Everyone)
+		natstest.Check(r.t, from.node.SendMsg(r.t.Context(), &fabric.Message{To: fabric.Everyone, ID: id}))
+		time.Sleep(100 * time.Millisecond)
+
+		for _, to := range running {
+			if to != from && !r.ledger.hasHandled(to, id) {
+				r.t.Errorf("%s has not got the last broadcast of %s", to.name, from.name)
+			}
+		}
+	}
+}
+
+func (r *run) duration(limit time.Duration) time.Duration {
+	return time.Duration(r.dice.Int64N(int64(limit)))
+}
+
+func (r *run) anyProcess() *process {
+	running := r.ledger.running()
+	p := running[r.dice.IntN(len(running))]
+	r.t.Log("  of", p.name)
+	return p
+}
+
+var faults = []struct {
+	name   string
+	inject func(*run)
+}{
+	{"a connection breaks", func(r *run) { r.breakConnection(r.duration(3 * time.Second)) }},
+	{"a connection breaks for longer than a lease", func(r *run) { r.breakConnection(fabric.DefaultLease + r.duration(15*time.Second)) }},
+	{"a process cannot reconnect for a moment", func(r *run) {
+		p := r.anyProcess()
+		p.link.Sever()
+		time.Sleep(r.duration(2 * time.Second))
+		p.link.Heal()
+	}},
+	{"a server crashes", func(r *run) {
+		server := r.dice.IntN(memcluster.Size)
+		r.cluster.Kill(server)
+		time.Sleep(r.duration(5 * time.Second))
+		r.cluster.Start(server)
+		r.cluster.AwaitReady()
+	}},
+	{"the routes of a server lose what they hold", func(r *run) {
+		r.cluster.Isolate(r.dice.IntN(memcluster.Size))
+		time.Sleep(r.duration(8 * time.Second))
+		r.cluster.ResetRoutes()
+		r.cluster.Heal()
+		r.cluster.AwaitLeaders()
+	}},
+	{"a process crashes and restarts", func(r *run) {
+		p := r.anyProcess()
+		p.crash(r.t)
+		r.start(p.node.PID())
+	}},
+	{"a process leaves and restarts", func(r *run) {
+		p := r.anyProcess()
+		p.leave(r.t)
+		r.start(p.node.PID())
+	}},
+	{"the bucket is lost", (*run).deleteBucket},
+}
+
+// breakConnection stalls the connection of a process, which then breaks and loses what it holds.
+func (r *run) breakConnection(stall time.Duration) {
+	p := r.anyProcess()
+	p.link.Cut()
+	time.Sleep(stall)
+	p.link.Sever()
+	p.link.Heal()
+}
+
+func (r *run) deleteBucket() {
+	r.cluster.AwaitLeaders()
+	nc := r.cluster.Connect(0)
+	defer nc.Close()
+	js := natstest.Must(jetstream.New(nc))(r.t)
+
+	for name := range js.KeyValueStoreNames(r.t.Context()).Name() {
+		natstest.Check(r.t, js.DeleteKeyValue(r.t.Context(), name))
+	}
+}
