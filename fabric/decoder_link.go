@@ -33,7 +33,7 @@ func (d *decoder) decodeLinked(m *nats.Msg, org *origin, t wire.Tag, broadcast u
 	}
 
 	if a.Credit.Seq > 0 {
-		in.inbox.settleCredit(l, a.Credit)
+		d.credit = append(d.credit, linkCredit{link: l, credit: a.Credit})
 	}
 	if d.order != nil {
 		d.order.afterLinked(senderID{pid: org.from, nonce: t.Nonce})

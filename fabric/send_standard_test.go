@@ -88,6 +88,7 @@ func loseWith(t *testing.T, n *fabric.Node, link *natstest.Link, f func()) {
 	link.Kill()
 	link.Heal()
 	expect(t, events, fabric.Reconnected)
+	synctest.Wait() // until the server has the subscriptions again
 }
 
 func TestStandardSurvivesABreak(t *testing.T) {
@@ -98,7 +99,7 @@ func TestStandardSurvivesABreak(t *testing.T) {
 		{"a send after lost broadcasts", "b", "bb", "s"},
 		{"a broadcast after lost sends", "s", "ss", "b"},
 		{"a request after both", "sb", "sbsb", "q"},
-		{"a large broadcast between small ones", "b", "blb", "b"},
+		{"a large broadcast between small ones", "lb", "blb", "b"},
 	}
 	for _, test := range tests {
 		for _, broken := range []string{"sender", "receiver"} {
@@ -113,6 +114,7 @@ func TestStandardSurvivesABreak(t *testing.T) {
 				handled := logHandled(t, b)
 
 				sendPattern(t, a, test.before)
+				synctest.Wait()
 				if broken == "sender" {
 					loseWith(t, a, linkA, func() { sendPattern(t, a, test.lost) })
 				} else {

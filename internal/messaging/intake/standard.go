@@ -18,6 +18,7 @@ func (l *Link) isSmallStandard(a *Arrival, size uint64) bool {
 // instead of the window, and its ack is delayed.
 func (l *Link) processStandard(a *Arrival, size uint64) {
 	l.win.Accepted(size)
+	l.hasNews = true
 	a.Result = Message
 	a.Credit.Seq++
 	a.Credit.Bytes += size
@@ -28,6 +29,20 @@ func (l *Link) Release(credit window.Grant) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.win != nil && l.win.Consume(credit.Seq, credit.Bytes) {
+		l.queueAck()
+	}
+}
+
+// ReleaseWithheld is Release for credit that the inbox has withheld. Its sender may be waiting or
+// refusing messages, so it learns of even a little within wire.AckDelay.
+func (l *Link) ReleaseWithheld(credit window.Grant) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.win == nil {
+		return
+	}
+	l.hasNews = true
+	if l.win.Consume(credit.Seq, credit.Bytes) || !l.delayAck() {
 		l.queueAck()
 	}
 }
@@ -69,7 +84,7 @@ func (ls *Links) QueueDelayedAcks() {
 	for _, l := range links {
 		l.mu.Lock()
 		l.delayed = false
-		if l.win != nil && l.win.Acked() > l.lastAcked {
+		if l.hasNews {
 			l.queueAck()
 		}
 		l.mu.Unlock()
