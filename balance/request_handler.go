@@ -120,14 +120,5 @@ func (m *member) stayReachable() {
 	if _, listed := view.Find(string(m.node.PID())); listed && len(view.Members) == 1 {
 		return
 	}
-
-	exit := m.host.Session.Enter()
-	m.host.Session.Go(func(ctx context.Context) {
-		defer exit()
-		select {
-		case <-time.After(staleViewTimeout):
-		case <-m.host.Work.Overdue():
-		case <-ctx.Done():
-		}
-	})
+	m.host.Work.DelayLeave(staleViewTimeout, nil)
 }
