@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -13,6 +14,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/coordination/record/consumerecord"
+	"github.com/natsfabric/natsfabric/internal/names"
+	"github.com/natsfabric/natsfabric/internal/nats/conn"
+	"github.com/natsfabric/natsfabric/internal/nats/jsapi"
 )
 
 const (
@@ -22,13 +26,13 @@ const (
 	maxFetchBytes = 1 << 20
 	// fetchTimeout is short, because the caller has another way to read.
 	fetchTimeout = time.Second
-	// fetchPause is how long no fetch is tried after a timeout, whose cause may be a permission.
+	// fetchPause is how long no fetch is tried after one has got no reply.
 	fetchPause = 30 * time.Second
 )
 
 // A stateFetcher reads the states of all waiting workers with one direct get, which costs a small
-// part of a STREAM.MSG.GET for each. It serves only the stream that Join has created: a user's
-// stream may not allow direct gets, and the permissions of Scope.Streams do not either.
+// part of a STREAM.MSG.GET for each. It serves only the stream that Join has created, because a
+// user's stream may not allow direct gets. Neither do the printed permissions, so it first asks.
 //
 // Any replica may reply, with a snapshot of any age. So each request also asks for a cursor that
 // the member knows to be stored. A snapshot with that cursor, or with a later one, has all states
@@ -38,8 +42,10 @@ type stateFetcher struct {
 	progress string
 
 	// sem has capacity 1 and is full during a request, while the keys for the next one gather. It
-	// guards pausedUntil and the results in each stateFetch.
+	// guards the next three fields, and the results in each stateFetch.
 	sem         chan struct{}
+	asked       bool // permitted is known
+	permitted   bool
 	pausedUntil time.Time
 
 	mu      sync.Mutex // guards waiting
@@ -94,13 +100,17 @@ func (f *stateFetcher) serve(ctx context.Context, list []*stateFetch) {
 			newest = read
 		}
 	}
-	if time.Now().Before(f.pausedUntil) {
+	if !f.asked {
+		f.asked = true
+		f.permitted = f.mayGetDirectly(ctx)
+	}
+	if !f.permitted || time.Now().Before(f.pausedUntil) {
 		return
 	}
 
 	cursor := consumerecord.OutputSubject(f.progress, newest.partition)
 	found, err := f.lastMessages(ctx, append(subjects, cursor))
-	if errors.Is(err, context.DeadlineExceeded) {
+	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, nats.ErrNoResponders) {
 		f.pausedUntil = time.Now().Add(fetchPause)
 	}
 	if err != nil || found[cursor].version.seq < newest.cursorSeq {
@@ -115,6 +125,35 @@ func (f *stateFetcher) serve(ctx context.Context, list []*stateFetch) {
 		}
 		read.result, read.ok = stored, true
 	}
+}
+
+// mayGetDirectly reports whether the server says that the user may send direct gets. Trying one
+// would be logged as a violation, and would look like the cause of later timeouts.
+func (f *stateFetcher) mayGetDirectly(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	m, err := conn.Request(ctx, f.client.js.Conn(), "$SYS.REQ.USER.INFO", nil)
+	if err != nil {
+		return false
+	}
+
+	var reply struct {
+		User struct {
+			Permissions struct {
+				Publish struct {
+					Allow []string `json:"allow"`
+					Deny  []string `json:"deny"`
+				} `json:"publish"`
+			} `json:"permissions"`
+		} `json:"data"`
+	}
+	if jsapi.Decode(m.Data, &reply) != nil {
+		return false
+	}
+	subject, rules := f.client.apiSubject("DIRECT.GET"), reply.User.Permissions.Publish
+	matches := func(filter string) bool { return names.Matches(subject, filter) }
+	allowed := len(rules.Allow) == 0 || slices.ContainsFunc(rules.Allow, matches)
+	return allowed && !slices.ContainsFunc(rules.Deny, matches)
 }
 
 // errIncompleteFetch means that the reply of a direct get may lack messages.
