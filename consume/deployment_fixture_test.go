@@ -22,6 +22,7 @@ const deploymentLease = 5 * time.Second
 type deployment struct {
 	*fixture
 	replicas int
+	cluster  *memcluster.Cluster // nil with one server
 	url      string
 	newLink  func() (*natstest.Link, []nats.Option)
 	env      string // of the nodes that join next
@@ -30,22 +31,41 @@ type deployment struct {
 // onOneAndThreeServers runs f twice, in fake time.
 func onOneAndThreeServers(t *testing.T, f func(t *testing.T, d *deployment)) {
 	natstest.RunBubble(t, "one server", func(t *testing.T, s *natstest.Server) {
-		f(t, &deployment{fixture: newFixture(t, s), replicas: 1, newLink: func() (*natstest.Link, []nats.Option) {
-			link := s.Link()
-			return link, link.Options()
-		}})
+		f(t, oneServerDeployment(t, s))
 	})
 	t.Run("three servers", func(t *testing.T) {
 		natstest.Medium(t)
 		withCluster(t, func(t *testing.T, b *clusterFixture) {
 			links := 0
-			f(t, &deployment{fixture: b.fixture, replicas: 3, url: memcluster.URLs, newLink: func() (*natstest.Link, []nats.Option) {
+			f(t, &deployment{fixture: b.fixture, replicas: 3, cluster: b.cluster, url: memcluster.URLs, newLink: func() (*natstest.Link, []nats.Option) {
 				links++
 				link := b.cluster.Link(links % 3)
 				return link.Link, link.Options()
 			}})
 		})
 	})
+}
+
+func oneServerDeployment(t *testing.T, s *natstest.Server) *deployment {
+	return &deployment{fixture: newFixture(t, s), replicas: 1, newLink: func() (*natstest.Link, []nats.Option) {
+		link := s.Link()
+		return link, link.Options()
+	}}
+}
+
+// crashServer crashes and restarts the only server, or one that it first makes the leader of all.
+func (d *deployment) crashServer() {
+	if d.cluster == nil {
+		d.s.RestartAsAfterCrash()
+		time.Sleep(2 * time.Second) // the clients reconnect
+		return
+	}
+	const victim = 1 // the fixture's client is on server 0
+	d.cluster.MoveLeaders(victim)
+	d.cluster.Kill(victim)
+	time.Sleep(10 * time.Second)
+	d.cluster.Start(victim)
+	d.cluster.AwaitLeaders()
 }
 
 // output creates the stream BILLS.
@@ -104,16 +124,20 @@ func (d *deployment) start(pid string, cfg Config, h Handler) *process {
 	d.t.Helper()
 	p := d.process(pid)
 	c := natstest.Must(p.joinGroup(d.t, cfg))(d.t)
+	p.run(d.t, func(ctx context.Context) error { return c.Handle(ctx, h) })
+	return p
+}
 
-	ctx, cancel := context.WithCancel(context.WithoutCancel(d.t.Context()))
+// run calls handle until stop is called, or the test ends.
+func (p *process) run(t *testing.T, handle func(context.Context) error) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
 	p.cancel = cancel
 	p.ended = make(chan struct{})
 	go func() {
 		defer close(p.ended)
-		p.err = c.Handle(ctx, h)
+		p.err = handle(ctx)
 	}()
-	d.t.Cleanup(p.stop)
-	return p
+	t.Cleanup(p.stop)
 }
 
 // stop cancels Handle, and waits for it.

@@ -358,10 +358,14 @@ func (d *deployment) joinPartitioned(pid string, cfg Config) *stateMember {
 	return &stateMember{process: p, Consumer: natstest.Must(Join(d.t.Context(), p.node, cfg))(d.t)}
 }
 
+// Without subject delete markers, which Join therefore demands, the restart would delete the state.
 func TestStatesOutlastTheAgeLimitOfOutputs(t *testing.T) {
 	natstest.Medium(t)
 	withStates(t, func(t *testing.T, d *deployment) {
-		cfg := Config{Output: d.stateOutput(func(cfg *jetstream.StreamConfig) { cfg.MaxAge = 5 * time.Second })}
+		cfg := Config{Output: d.stateOutput(func(cfg *jetstream.StreamConfig) {
+			cfg.MaxAge = 5 * time.Second
+			cfg.SubjectDeleteMarkerTTL = time.Second
+		})}
 		bill := func(ctx context.Context, m *Message, state *total) error {
 			m.Publish("bills.of."+m.Key, fmt.Append(nil, state.Orders))
 			return countOrder(ctx, m, state)
@@ -372,11 +376,13 @@ func TestStatesOutlastTheAgeLimitOfOutputs(t *testing.T) {
 		a.stop()
 
 		time.Sleep(10 * time.Second)
+		d.crashServer()
+		if got := d.stored("bills.of.*"); slices.Contains(got, "0") {
+			t.Fatalf("the outputs are %q, want the first one expired", got)
+		}
+
 		d.order("ada", "")
 		d.startWithState("b", cfg, bill).awaitState(t, "ada", total{2})
-		if got := d.stored("bills.of.*"); !slices.Equal(got, []string{"1"}) {
-			t.Errorf("the outputs are %q, want only the second one", got)
-		}
 	})
 }
 
