@@ -50,6 +50,12 @@ func (s handlerScript) run(ctx context.Context, attempt int) error {
 	return nil
 }
 
+// handleNemesisStream calls Handle. nemesis_state_test.go replaces it by a function that also keeps
+// states, which the earlier releases cannot compile.
+var handleNemesisStream = func(ctx context.Context, c *consume.Consumer, _ consume.Config, handle consume.Handler) error {
+	return c.Handle(ctx, handle)
+}
+
 // runConsumer is a member of the consume group until ctx ends. The Config comes as JSON, so that it can have fields
 // that the earlier releases lack.
 func (m *nemesisProcess) runConsumer(ctx context.Context) {
@@ -78,7 +84,7 @@ func (m *nemesisProcess) runConsumer(ctx context.Context) {
 	for ; ctx.Err() == nil; nemesisSleep(ctx, 200*time.Millisecond) {
 		c, err := consume.Join(ctx, m.node, cfg)
 		if err == nil {
-			err = c.Handle(ctx, handle)
+			err = handleNemesisStream(ctx, c, cfg, handle)
 		}
 		fmt.Fprintln(os.Stderr, "the consumer has ended:", err)
 	}

@@ -51,6 +51,7 @@ func consumeConfig() json.RawMessage {
 		return nil
 	}
 	cfg := map[string]any{"Stream": "ORDERS", "Group": consumeGroup, "KeyToken": 2, "Output": consume.Output{Stream: "BILLS", Progress: "bills.progress"}}
+	cfg["State"] = nemesisKeepsTotals()
 	if *nemesisPartitioned {
 		cfg["PartitionToken"], cfg["KeyToken"] = 2, 3
 	}
@@ -67,7 +68,7 @@ func newConsumeWorkload(nm *nemesis) *consumeWorkload {
 		input.SubjectTransform = &jetstream.SubjectTransformConfig{Source: "orders.*", Destination: "orders.{{partition(48,1)}}.{{wildcard(1)}}"}
 	}
 	natstest.CreateStream(nm.t, w.js, input)
-	natstest.CreateStream(nm.t, w.js, jetstream.StreamConfig{Name: "BILLS", Subjects: []string{"bills.>"}, Replicas: 3, AllowAtomicPublish: true, AllowRollup: true})
+	natstest.CreateStream(nm.t, w.js, jetstream.StreamConfig{Name: "BILLS", Subjects: []string{"bills.>"}, Replicas: 3, AllowAtomicPublish: true, AllowRollup: true, AllowMsgTTL: true})
 	return w
 }
 
@@ -278,6 +279,9 @@ func (w *consumeWorkload) check(deadline int64) {
 	t, h := w.nm.t, w.history(deadline)
 	if err := h.check(); err != nil {
 		t.Errorf("consume:\n%v", err)
+	}
+	if nemesisKeepsTotals() {
+		w.checkTotals(h)
 	}
 	retried := 0
 	for seq := range h.skips {

@@ -195,6 +195,9 @@ var memoryExemptions = map[string]string{
 	"fabric/login":      "the rule leaves it out: it sets a process up",
 	"fabric/fabrictest": "the rule leaves it out: it sets a test up",
 
+	"consume.ReadState":          "its key only becomes a part of a new subject",
+	"consume.Consumer.ReadState": "its key only becomes a part of a new subject",
+
 	"balance.KeyOf":          "the rule leaves it out: it reads a received message",
 	"fabric/middleware.ByID": "the rule leaves it out: it reads a received message",
 	"fabric/typed.Decode":    "the rule leaves it out: it reads a received message",

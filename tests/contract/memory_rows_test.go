@@ -184,6 +184,9 @@ var memoryRows = []memoryRow{
 	{"consume.Message.Publish", func(c *memoryCall) { c.consumed.Publish(c.str("out.ada"), c.data()) }},
 	{"consume.Message.PublishMsg", func(c *memoryCall) { c.consumed.PublishMsg(c.natsMsg("out.ada")) }},
 	{"consume.ReadGroup", func(c *memoryCall) { c.keep(consume.ReadGroup(c.ctx, c.a, c.str("readers"))) }},
+	{"consume.RetryKey", func(c *memoryCall) {
+		c.keep(nil, consume.RetryKey(c.ctx, c.a, consume.Config{Group: "readers"}, c.str("nobody")))
+	}},
 	{"consume.ParseStart", func(c *memoryCall) { c.keep(consume.ParseStart(c.str("2026-12-24T18:00:00+01:00"))) }},
 
 	// Locks and status.

@@ -196,6 +196,8 @@ var outageExemptions = map[string]string{
 	"fabric.Held":       "it does not block",
 	"balance.Static":    "it does not use NATS",
 	"balance.RunStatic": "it does not use NATS",
+
+	"consume.Consumer.HandleState": "it is Handle with a wrapped handler",
 }
 
 func TestOutageContractIsComplete(t *testing.T) {

@@ -153,6 +153,19 @@ func (c *outageCell) consumer() *consume.Consumer {
 	return natstest.Must(consume.Join(c.t.Context(), c.a, outageConsumer))(c.t)
 }
 
+var outageStates = consume.Config{Stream: "WORK", Group: "totals", KeyToken: 2, State: true}
+
+func (c *outageCell) stateConsumer() *consume.Consumer {
+	c.stream()
+	return natstest.Must(consume.Join(c.t.Context(), c.a, outageStates))(c.t)
+}
+
+// withStateGroup creates a consumer group with states, and without members.
+func (c *outageCell) withStateGroup() *outageCell {
+	natstest.Check(c.t, c.stateConsumer().Leave(c.t.Context()))
+	return c
+}
+
 // withConsumerGroup creates a consumer group without members.
 func (c *outageCell) withConsumerGroup() *outageCell {
 	natstest.Check(c.t, c.consumer().Leave(c.t.Context()))

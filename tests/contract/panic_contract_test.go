@@ -317,6 +317,7 @@ var panicExemptions = map[string]string{
 	"fabric.Config.OnUndeliverable": "it runs in a goroutine of the library",
 	"balance.Config.OnRevoke":       "it runs in a goroutine of the library",
 	"balance.Config.OnRequest":      "it runs in a goroutine of the library",
+	"consume.Consumer.HandleState":  "its handler runs in goroutines of the library",
 	"consume.Consumer.Handle":       "its handler runs in goroutines of the library",
 	"consume.Config.OnSkip":         "it runs in a goroutine of the library",
 	"status/prom.Mail":              "it holds nothing",

@@ -408,17 +408,18 @@ var restartRows = []struct {
 
 // restartExemptions are the calls, or packages of calls, that need no row.
 var restartExemptions = map[string]string{
-	"embedded":                 "it is the server",
-	"election/fence":           "it has no node",
-	"fabric/classic":           "its Open and Close are Join and Leave",
-	"fabric/fabrictest":        "its Join is fabric.Join",
-	"status/web":               "it has no name",
-	"election.Election.Once":   "it runs once in a period, and leads as RunNow does",
-	"election.Election.OnceAt": "it runs once in a period, and leads as RunNow does",
-	"election.Step":            "it is part of a job",
-	"balance.Static":           "it has no node",
-	"balance.RunStatic":        "it has no node",
-	"consume.Consumer.Handle":  "the row of Join calls it",
+	"embedded":                     "it is the server",
+	"election/fence":               "it has no node",
+	"fabric/classic":               "its Open and Close are Join and Leave",
+	"fabric/fabrictest":            "its Join is fabric.Join",
+	"status/web":                   "it has no name",
+	"election.Election.Once":       "it runs once in a period, and leads as RunNow does",
+	"election.Election.OnceAt":     "it runs once in a period, and leads as RunNow does",
+	"election.Step":                "it is part of a job",
+	"balance.Static":               "it has no node",
+	"balance.RunStatic":            "it has no node",
+	"consume.Consumer.HandleState": "it is Handle with a wrapped handler",
+	"consume.Consumer.Handle":      "the row of Join calls it",
 }
 
 func TestRestartContractIsComplete(t *testing.T) {

@@ -161,8 +161,9 @@ func TestStopContractIsComplete(t *testing.T) {
 
 	const endless = "its function never ends by itself, so it is told at once"
 	exemptions := map[string]string{
-		"election.Election.Lead": endless,
-		"balance.RunStatic":      endless,
+		"election.Election.Lead":       endless,
+		"balance.RunStatic":            endless,
+		"consume.Consumer.HandleState": "it is Handle with a wrapped handler",
 	}
 	runsWork := func(param string) bool {
 		return strings.HasPrefix(param, "func(") && strings.Contains(param, "context.Context") || strings.HasSuffix(param, "Handler")
