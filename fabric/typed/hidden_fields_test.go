@@ -104,6 +104,12 @@ func TestValueWithHarmlessHiddenFieldsIsSent(t *testing.T) {
 		cache money
 	}{ID: 7, cache: money{1}}, `{"Guard":{},"ID":7}`)
 
+	type priced struct{ Price money }
+	checkSent(t, struct {
+		priced
+		Cents int `json:"Price"`
+	}{priced{money{7}}, 7}, `{"Price":7}`)
+
 	checkSent(t, time.Unix(0, 0).UTC(), `"1970-01-01T00:00:00Z"`)
 	checkSent(t, map[string]textCode{"a": {"x"}}, `{"a":"x"}`)
 	checkSent(t, v2Code{"x"}, `"x"`)
