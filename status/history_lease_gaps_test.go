@@ -70,3 +70,22 @@ func TestMissedEnd(t *testing.T) {
 		t.Errorf("the history is %q, want %q", got, want)
 	}
 }
+
+// The process that removes the last member records its failure, and at once overwrites that record.
+func TestRemovalIsNoRestart(t *testing.T) {
+	b := newHistoryBuilder()
+	for i, view := range []string{
+		`{"key":"v.members","epoch":1,"token":1,"pid":"a","members":[{"pid":"a","inc":7,"host":"h"}]}`,
+		`{"key":"v.members","epoch":2,"token":2,"pid":"a","members":[{"pid":"a","inc":9,"meta":{"repair":"retire"}}],"gone":[{"pid":"a","inc":7,"failed":true}]}`,
+	} {
+		b.apply(kv.Past{Key: "v.members", Rev: uint64(10 + i), Value: []byte(view)})
+	}
+
+	var got []string
+	for _, e := range b.events {
+		got = append(got, e.Text)
+	}
+	if want := []string{"a joined on h", "a failed: its lease expired", "a was removed"}; !slices.Equal(got, want) {
+		t.Errorf("the history is %q, want %q", got, want)
+	}
+}
