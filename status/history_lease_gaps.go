@@ -221,8 +221,8 @@ func (b *historyBuilder) applyLapse(p kv.Past) {
 	b.emitLapse(r.PID, r.Inc, g, led)
 }
 
-// emitLapse emits a Lapsed event. It merges overlapping lapses into one event, if they have the same
-// reason or belong to one outage.
+// emitLapse emits a Lapsed event. It merges overlapping lapses into one event, if they have the
+// same reason or belong to one outage.
 func (b *historyBuilder) emitLapse(pid string, inc uint64, g leaseGap, led string) {
 	e := Event{Type: Lapsed, Time: g.from, Until: g.to, PID: fabric.PID(pid), Incarnation: inc, Reason: lapseReasons[g.why], led: led}
 	e.Lapse = &Lapse{Members: []fabric.PID{e.PID}}

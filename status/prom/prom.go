@@ -27,8 +27,8 @@ func Handler(node *fabric.Node, more ...prometheus.Collector) http.Handler {
 }
 
 // Fabric collects the state of the whole fabric from [status.Read]: problems, elections, groups, jobs,
-// streams, locks, values and durable messages. Any process can report these, so an alert fires even if the affected
-// processes are gone.
+// streams, locks, values and durable messages. Any process can report these, so an alert fires even
+// if the affected processes are gone.
 //
 // Each scrape reads from NATS, with a timeout of 3 s. To limit the load on the server in a fabric of more
 // than 32 members, only the coordinator and passive nodes report these metrics there.

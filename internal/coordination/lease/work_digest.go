@@ -8,7 +8,8 @@ import (
 )
 
 // maxWorkNames limits the names that a workDigest remembers. A process with more has probably made
-// its names from data, such as one for each customer, so they do not say what kind of process it is.
+// its names from data, such as one for each customer, so they do not say what kind of process it
+// is.
 const maxWorkNames = 64
 
 // A workDigest is a checksum of what a process does: its program, and each name that it has worked
