@@ -44,6 +44,7 @@ func TestUnreadInboxIsReported(t *testing.T) {
 		}
 
 		check("Fast blocks nobody", fabric.Fast, 0, 0)
+		check("a Standard broadcast blocks nobody", fabric.Standard, 0, 0)
 		check("nothing has ever received", fabric.Reliable, 1, 1)
 		ctx, stop := context.WithCancel(t.Context())
 		go idle.Handle(ctx, 1, func(context.Context, *fabric.Message) ([]byte, error) { return nil, nil })
