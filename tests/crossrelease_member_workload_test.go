@@ -15,10 +15,20 @@ import (
 	"github.com/natsfabric/natsfabric/fabric"
 )
 
-// trafficBaseID is added to the number of each workload message to form its ID.
-const trafficBaseID = uint64(1) << 62
+// A trafficFlow is a numbered series of a workload's messages.
+type trafficFlow struct {
+	name   string
+	mode   fabric.Mode // zero for the default of the member's release
+	baseID uint64      // is added to the number of a message to form its ID
+}
 
-// startWorkload starts a typical load that runs until the member exits: it sends Reliable messages to its
+var (
+	reliableSends     = trafficFlow{name: "reliable", mode: fabric.Reliable, baseID: 3 << 60}
+	defaultSends      = trafficFlow{name: "send", baseID: 2 << 60}
+	defaultBroadcasts = trafficFlow{name: "broadcast", baseID: 1 << 60}
+)
+
+// startWorkload starts a typical load that runs until the member exits: it sends each trafficFlow to its
 // peers, campaigns in an election and holds indices of a strict group. The member reports each term and
 // index that it acquires or releases. It reports a release while no other member can have acquired it yet.
 func (p *controlledMember) startWorkload(ctx context.Context, o memberCommand) (memberReport, error) {
@@ -28,8 +38,10 @@ func (p *controlledMember) startWorkload(ctx context.Context, o memberCommand) (
 	p.stopWorkload = func() { stop(); wg.Wait() }
 	p.mu.Unlock()
 	for _, to := range o.Peers {
-		wg.Go(func() { p.sendTraffic(ctx, to) })
+		wg.Go(func() { p.sendTraffic(ctx, to, reliableSends) })
+		wg.Go(func() { p.sendTraffic(ctx, to, defaultSends) })
 	}
+	wg.Go(func() { p.sendTraffic(ctx, fabric.Everyone, defaultBroadcasts) })
 	e, err := election.New(p.node, election.Config{Name: o.Name})
 	if err != nil {
 		return memberReport{}, err
@@ -118,10 +130,11 @@ func (h *indexReporter) reportRevoked(indices []int) {
 
 // sendTraffic sends numbered messages to one peer, and finally reports how many it sent. It reuses the
 // number of a refused message, because that message was not sent.
-func (p *controlledMember) sendTraffic(ctx context.Context, to fabric.PID) {
+func (p *controlledMember) sendTraffic(ctx context.Context, to fabric.PID, flow trafficFlow) {
 	n := uint64(1)
 	for ctx.Err() == nil {
-		m := &fabric.Message{To: to, ID: trafficBaseID + n, Data: fmt.Appendf(nil, "traffic %d %d", p.node.Incarnation(), n), Mode: fabric.Reliable}
+		data := fmt.Appendf(nil, "traffic %d %s %d", p.node.Incarnation(), flow.name, n)
+		m := &fabric.Message{To: to, ID: flow.baseID + n, Data: data, Mode: flow.mode}
 		if err := p.node.SendMsg(context.WithoutCancel(ctx), m); err == nil {
 			n++
 		}
@@ -130,13 +143,19 @@ func (p *controlledMember) sendTraffic(ctx context.Context, to fabric.PID) {
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
-	p.report(memberReport{Kind: "sent", From: to, Number: n - 1})
+	p.report(memberReport{Kind: "sent", Text: flow.name, From: to, Number: n - 1})
 }
 
 // reportUndeliverable reports a workload message that could not be delivered, and whether it may have
 // arrived anyway.
 func (p *controlledMember) reportUndeliverable(u fabric.Undeliverable) {
-	if u.ID > trafficBaseID {
-		p.report(memberReport{Kind: "lost", From: u.To, Number: u.ID - trafficBaseID, OutcomeUnknown: errors.Is(u.Err, fabric.ErrUnknownOutcome), Err: u.Err.Error()})
+	for _, flow := range []trafficFlow{reliableSends, defaultSends, defaultBroadcasts} { // by falling baseID
+		if u.ID > flow.baseID {
+			p.report(memberReport{
+				Kind: "lost", Text: flow.name, From: u.To, Number: u.ID - flow.baseID,
+				OutcomeUnknown: errors.Is(u.Err, fabric.ErrUnknownOutcome), Err: u.Err.Error(),
+			})
+			return
+		}
 	}
 }

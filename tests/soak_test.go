@@ -170,6 +170,7 @@ func (w *soakWorkload) send(n *fabric.Node, to fabric.PID) {
 		send := func(mode fabric.Mode, data []byte) {
 			w.check(mode.String(), n.SendMsg(w.ctx, &fabric.Message{To: to, Mode: mode, Data: data}))
 		}
+		send(fabric.Standard, small)
 		send(fabric.Fast, small)
 		send(fabric.Reliable, small)
 		send(fabric.Acked, small)

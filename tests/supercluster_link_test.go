@@ -152,7 +152,7 @@ func TestLostServerLinkFailsNoMember(t *testing.T) {
 			}
 			link.await(t, nats.ErrNoResponders)
 			for _, f := range fabrics {
-				natstest.Check(t, f.coordinator.Send(t.Context(), "remote", nil))
+				natstest.Check(t, f.coordinator.SendMsg(t.Context(), &fabric.Message{To: "remote", Mode: fabric.Fast}))
 			}
 			time.Sleep(time.Second) // a poll and two probes take half of that
 			for _, p := range link.proxies {
@@ -192,7 +192,8 @@ func (f *linkedFabric) checkCrashesAreNoticed() {
 
 	f.crash(f.victim)
 	nodetest.Until(f.t, func() error {
-		_ = f.remote.Send(f.t.Context(), f.victim.PID(), nil) // its 503 is the evidence
+		// The 503 for this message is the evidence.
+		_ = f.remote.SendMsg(f.t.Context(), &fabric.Message{To: f.victim.PID(), Mode: fabric.Fast})
 		return nodetest.ErrorUnless(!isMember(f.victim), "%s: the victim is still a member", f.env)
 	})
 

@@ -29,6 +29,7 @@ type stopRow struct {
 
 var stopRows = []stopRow{
 	{"fabric.Node.Handle with a request", runInbox, sendRequest, (*stopCell).senderHasError},
+	{"fabric.Node.Handle with Standard", runInbox, sendInMode(fabric.Standard), (*stopCell).senderHasReport},
 	{"fabric.Node.Handle with Acked", runInbox, sendInMode(fabric.Acked), (*stopCell).senderHasReport},
 	{"fabric.Node.Handle with Reliable", runInbox, sendInMode(fabric.Reliable), (*stopCell).senderHasReport},
 	{"fabric.Node.Handle with Durable", runInbox, sendInMode(fabric.Durable), (*stopCell).isRepeated},

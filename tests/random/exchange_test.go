@@ -54,7 +54,7 @@ func exchangeMessages(actors []*actor) error {
 func (a *actor) reach(peer *process) error {
 	to := peer.node.PID()
 	sent := map[string][]byte{} // by a description
-	for _, mode := range []fabric.Mode{fabric.Fast, fabric.Acked, fabric.Reliable, fabric.Durable} {
+	for _, mode := range []fabric.Mode{fabric.Standard, fabric.Fast, fabric.Acked, fabric.Reliable, fabric.Durable} {
 		sizes := [][]byte{a.newData()}
 		if mode != fabric.Durable { // which is never split
 			sizes = append(sizes, a.newLargeData())

@@ -153,7 +153,7 @@ func (a *actor) anycast() error {
 
 func send(a *actor) {
 	to := a.pickReceiver()
-	mode := pick(a.dice, fabric.Fast, fabric.Acked, fabric.Reliable, fabric.Durable)
+	mode := pick(a.dice, fabric.Standard, fabric.Fast, fabric.Acked, fabric.Reliable, fabric.Durable)
 	for range 1 + a.below(3) {
 		a.sendTo(to, mode, a.newDataFor(mode))
 	}

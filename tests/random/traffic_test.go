@@ -34,7 +34,7 @@ func sendTraffic(a *actor) {
 			a.requestWithin(a.run.lease, pick(a.dice, pids...), a.newDataFor(fabric.Fast))
 		}
 	}
-	a.concurrently(inMode(fabric.Acked), inMode(fabric.Reliable), inMode(fabric.Durable), requests)
+	a.concurrently(inMode(fabric.Standard), inMode(fabric.Acked), inMode(fabric.Reliable), inMode(fabric.Durable), requests)
 }
 
 // awaitNextSend paces the traffic. To save processor time, it is dense only when a fault has just
@@ -51,7 +51,7 @@ func (a *actor) awaitNextSend() bool {
 // sendBurst sends one message, or a few without a pause.
 func (a *actor) sendBurst(mode fabric.Mode) {
 	count := pick(a.dice, 1, 1, 2)
-	if mode == fabric.Reliable {
+	if mode == fabric.Reliable || mode == fabric.Standard {
 		count = 1 + a.below(4)
 	}
 	for range count {

@@ -82,6 +82,9 @@ func TestAdaptersWhileTheReceiverReconnects(t *testing.T) {
 			if adapter == "raft with Await" && form == "both" {
 				continue // raft.Config.Await promises no order between them
 			}
+			if adapter == "cluster in mode Standard" && form == "broadcast" {
+				continue // such a broadcast never bounces, so the receiver would stay in the view
+			}
 			natstest.RunBubble(t, adapter+"/"+form, func(t *testing.T, s *natstest.Server) {
 				const count = 200
 				node, link := joinOver(t, s.Link(), "1"), s.Link()
