@@ -90,7 +90,8 @@ func (r *handlerRunner) newCall(ctx context.Context, q *handlerQueue, workers in
 	return c
 }
 
-// beginBacklog puts the handlers under the rule for stopping. The end of finish asks them to finish.
+// beginBacklog puts the handlers under the rule for stopping. The end of finish is their request to
+// finish.
 func (c *handlerCall) beginBacklog(finish context.Context) {
 	c.backlog = c.runner.draining.work.NewBacklog(finish)
 	c.ctx = c.backlog.Context()
