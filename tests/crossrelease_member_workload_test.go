@@ -28,9 +28,10 @@ var (
 	defaultBroadcasts = trafficFlow{name: "broadcast", baseID: 1 << 60}
 )
 
-// startWorkload starts a typical load that runs until the member exits: it sends each trafficFlow to its
-// peers, campaigns in an election and holds indices of a strict group. The member reports each term and
-// index that it acquires or releases. It reports a release while no other member can have acquired it yet.
+// startWorkload starts a typical load that runs until the member exits: it sends each trafficFlow
+// to its peers, campaigns in an election and holds indices of a strict group. The member reports
+// each term and index that it acquires or releases. It reports a release while no other member can
+// have acquired it yet.
 func (p *controlledMember) startWorkload(ctx context.Context, o memberCommand) (memberReport, error) {
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var wg sync.WaitGroup

@@ -22,8 +22,8 @@ import (
 // a member replies only once its view has the requester. Each of its writes is then either in the
 // reply, or broadcast to the requester.
 //
-// The mode is Reliable so that a writer waits for a slow member. In the default mode, a member whose
-// inbox is full would reject the write, and its copy would stay stale.
+// The mode is Reliable so that a writer waits for a slow member. In the default mode, a member
+// whose inbox is full would reject the write, and its copy would stay stale.
 //
 // This needs entries that can be merged in any order, writers that are members, and a map that is
 // small enough to copy often in one message. Otherwise use a JetStream stream. The map is lost when
