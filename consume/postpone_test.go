@@ -177,7 +177,8 @@ func TestPostponedDeadlineSurvives(t *testing.T) {
 				if len(calls) != 2 {
 					t.Fatalf("the calls ended at %v, want 2", calls)
 				}
-				if got := calls[1].Sub(calls[0]) - tt.takes; (got - delay).Abs() > 100*time.Millisecond {
+				// The next owner must read the message first, which can take a cluster several tries.
+				if got := calls[1].Sub(calls[0]) - tt.takes; got < delay-100*time.Millisecond || got > delay+3*time.Second {
 					t.Errorf("the delay lasted %v, want %v", got, delay)
 				}
 			})
