@@ -100,11 +100,7 @@ func (s *staleScene) startWithStaleRead(f func(context.Context, *Message, *total
 	var active atomic.Bool
 	active.Store(true)
 	stale := detour{JetStream: m.js, deposed: s.deposed.Conn(), active: &active}
-	if m.states.fetcher != nil {
-		m.states.fetcher.client.js = stale
-	} else {
-		m.states.client.js = stale
-	}
+	m.states.client.js = stale
 
 	seen := make(chan total, 1)
 	m.run(s.t, func(ctx context.Context, msg *Message, state *total) error {
@@ -191,9 +187,33 @@ func TestStaleStateFailsNoMessage(t *testing.T) {
 
 func TestDirectGetOfAnOldReplicaIsDropped(t *testing.T) {
 	withStaleScene(t, false, []string{"", ""}, func(t *testing.T, s *staleScene) {
-		s.order("ada", "")
-		_, firstSeen := s.startWithStaleRead(countOrder)
+		node, part := s.process("reader").node, partitionOf("ada", consumerecord.DefaultPartitions)
+		query := map[string]any{"last_by_subj": consumerecord.OutputSubject(ownStates.Progress, part)}
+		cursor := natstest.Must(streamClient{node, s.js, ownStates.Stream}.getMsg(t.Context(), query))(t)
 
-		checkFirstSeen(t, firstSeen(), total{2})
+		// The deposed server passes most requests on to the replicas that it cannot reach.
+		results := func(cursorSeq uint64) (accepted int) {
+			var calls []<-chan bool
+			for range 60 {
+				f := &stateFetcher{client: streamClient{node, s.deposed, ownStates.Stream}, progress: ownStates.Progress, sem: make(chan struct{}, 1)}
+				calls = append(calls, natstest.Go(func() bool {
+					_, ok := f.fetch(t.Context(), consumerecord.StateSubject(ownStates.Progress, "ada"), part, cursorSeq)
+					return ok
+				}))
+			}
+			for _, done := range calls {
+				if <-done {
+					accepted++
+				}
+			}
+			return accepted
+		}
+
+		if results(0) == 0 {
+			t.Fatal("the deposed server replies to no direct get")
+		}
+		if got := results(cursor.Seq); got != 0 {
+			t.Errorf("%d replies without the newest cursor were accepted, want none", got)
+		}
 	})
 }
