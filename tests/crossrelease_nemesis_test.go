@@ -53,7 +53,7 @@ type nemesisMemberConfig struct {
 
 // A nemesisRecord is one thing that a member saw or did. Its times are from sharedClock.
 type nemesisRecord struct {
-	Kind       string // joined, event, term, believes, holds, sent, linked, lost, got, view, stats, or a kind of the consume group
+	Kind       string // joined, event, term, believes, holds, sent, linked, lost, got, view, stats, or a kind of another workload
 	At         int64  `json:",omitempty"` // in nanoseconds; believes, holds: before the check; term: after it
 	Done       int64  `json:",omitempty"` // holds: after the check
 	Run        string `json:",omitempty"` // of the process that sent, and what it sends
@@ -248,13 +248,13 @@ func (m *nemesisProcess) runGroup(ctx context.Context) {
 	}
 }
 
-// send sends numbered messages to one peer: each fifth is a request, whose answer is
+// send sends numbered messages of mode Fast to one peer: each fifth is a request, whose answer is
 // the acknowledgement.
 func (m *nemesisProcess) send(ctx context.Context, to fabric.PID) {
 	for n := uint64(1); ctx.Err() == nil; n++ {
 		data := []byte(m.run + " " + strconv.FormatUint(n, 10))
 		if n%5 != 0 {
-			_ = m.node.Send(ctx, to, data) // refused or not: it is not acknowledged
+			_ = m.node.SendMsg(ctx, &fabric.Message{To: to, Data: data, Mode: fabric.Fast}) // refused or not: it is not acknowledged
 		} else {
 			try, cancel := context.WithTimeout(ctx, time.Second)
 			_, err := m.node.Request(try, to, data)
@@ -275,6 +275,12 @@ const (
 	firstReliableID = uint64(1) << 62
 )
 
+// standardSuffix and firstStandardID are the same for the mode Standard.
+const (
+	standardSuffix  = "-standard"
+	firstStandardID = uint64(1) << 61
+)
+
 // sendReliable sends numbered messages of mode Reliable to one peer, ten at a time. A number that
 // was refused is used again: it was not sent.
 func (m *nemesisProcess) sendReliable(ctx context.Context, to fabric.PID) {
@@ -292,10 +298,15 @@ func (m *nemesisProcess) sendReliable(ctx context.Context, to fabric.PID) {
 	}
 }
 
-// logUndeliverable writes down which messages of mode Reliable may not have arrived.
+// logUndeliverable writes down which Reliable and Standard messages may not have arrived.
 func (m *nemesisProcess) logUndeliverable(u fabric.Undeliverable) {
-	if u.ID > firstReliableID {
+	switch {
+	case u.ID > firstReliableID:
 		m.write(nemesisRecord{Kind: "lost", At: sharedClock(), PID: u.To, Run: m.reliable, N: u.ID - firstReliableID, Text: u.Err.Error()})
+	case u.ID > firstStandardID:
+		m.write(nemesisRecord{Kind: "told", PID: u.To, Run: m.run + standardSuffix, N: u.ID - firstStandardID, Text: u.Err.Error()})
+	case u.ID == 0: // a broadcast that the sender no longer has
+		m.write(nemesisRecord{Kind: "told", PID: u.To, Run: m.run + standardSuffix, Text: u.Err.Error()})
 	}
 }
 

@@ -163,7 +163,8 @@ func (l *nemesisLog) check(windows []faultWindow) error {
 	}
 	var messages error
 	l.late, messages = checkMessages(l.records, l.writers, windows)
-	return errors.Join(checkTerms(l.records, buckets), checkHoldings(l.records, l.writers), checkLocks(l.records, windows), messages)
+	return errors.Join(checkTerms(l.records, buckets), checkHoldings(l.records, l.writers), checkLocks(l.records, windows), messages,
+		checkStandard(l.records, l.writers, windows))
 }
 
 // faultAt names the faults that were active at a time.
@@ -298,9 +299,10 @@ func (l *nemesisLog) holdings(processes []string, since int64) (handed int, held
 // those of mode Reliable, are never late. A missing message of mode Reliable must have been reported.
 func checkMessages(records []nemesisRecord, by []string, windows []faultWindow) (late int, err error) {
 	var wrong []error
-	answered := map[senderReceiver]map[uint64]bool{} // from runs to members
-	lost := map[senderReceiver]map[uint64]bool{}     // the same
-	newest := map[string]int64{}                     // when each run was last heard of
+	answered := map[senderReceiver]map[uint64]bool{}   // from runs to members
+	unanswered := map[senderReceiver]map[uint64]bool{} // the same
+	lost := map[senderReceiver]map[uint64]bool{}       // the same
+	newest := map[string]int64{}                       // when each run was last heard of
 	note := func(m map[senderReceiver]map[uint64]bool, d senderReceiver, n uint64) {
 		if m[d] == nil {
 			m[d] = map[uint64]bool{}
@@ -311,6 +313,8 @@ func checkMessages(records []nemesisRecord, by []string, windows []faultWindow) 
 		switch {
 		case r.Kind == "sent" && r.OK:
 			note(answered, senderReceiver{r.Run + "/" + memberOf(by[i]), string(r.PID)}, r.N)
+		case r.Kind == "sent":
+			note(unanswered, senderReceiver{r.Run + "/" + memberOf(by[i]), string(r.PID)}, r.N)
 		case r.Kind == "lost":
 			note(lost, senderReceiver{r.Run + "/" + memberOf(by[i]), string(r.PID)}, r.N)
 		case r.Kind == "got":
@@ -321,7 +325,7 @@ func checkMessages(records []nemesisRecord, by []string, windows []faultWindow) 
 	got := map[senderReceiver]map[uint64]bool{} // by processes
 	has := map[senderReceiver]map[uint64]bool{} // by members
 	for i, r := range records {
-		if r.Kind != "got" {
+		if r.Kind != "got" || strings.HasSuffix(r.Run, standardSuffix) {
 			continue
 		}
 		d := senderReceiver{r.Run + "/" + string(r.PID), by[i]}
@@ -332,6 +336,8 @@ func checkMessages(records []nemesisRecord, by []string, windows []faultWindow) 
 		switch {
 		case got[d][r.N]:
 			wrong = append(wrong, fmt.Errorf("%s got %d of %s twice, during: %s", d.receiver, r.N, d.run, during))
+		case r.N < last[d] && unanswered[member][r.N]:
+			// The request has waited for a Standard message, which later Fast messages do not.
 		case r.N < last[d] && frozen && !reliable && !answered[member][r.N]:
 			late++
 		case r.N < last[d]:
