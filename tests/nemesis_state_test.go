@@ -25,7 +25,8 @@ func (total *keyTotal) add(seq uint64) {
 // nemesisKeepsTotals reports whether the group has states, which the previous release lacks.
 func nemesisKeepsTotals() bool { return !*nemesisOld && !*nemesisAllOld }
 
-func init() {
+// An init function would be too late: see addNemesisWorkload.
+var _ = func() bool {
 	handleNemesisStream = func(ctx context.Context, c *consume.Consumer, cfg consume.Config, handle consume.Handler) error {
 		if !cfg.State {
 			return c.Handle(ctx, handle)
@@ -35,7 +36,8 @@ func init() {
 			return handle(ctx, m)
 		})
 	}
-}
+	return true
+}()
 
 // checkTotals compares the stored states with the outputs, which other checks compare with the input.
 func (w *consumeWorkload) checkTotals(h consumeHistory) {
