@@ -74,6 +74,11 @@ func (k Kind) IsOneWay() bool {
 	return k == KindSend || k == KindBroadcast || k == KindMulti || k == KindSignal
 }
 
+// IsOnLink reports whether the sender of a link publishes messages of kind k.
+func (k Kind) IsOnLink() bool {
+	return k == KindLinked || k == KindLink || k == KindPart || k == KindProbe
+}
+
 // HasNonce reports whether a tag of kind k contains the nonce. For other kinds, the nonce is a subject
 // token before the tag.
 func (k Kind) HasNonce() bool { return !k.IsOneWay() && k != KindFlush }
