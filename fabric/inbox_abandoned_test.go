@@ -16,7 +16,7 @@ func TestClosingNodeLogsUnhandledMessages(t *testing.T) {
 	byKey := func(ctx context.Context, n *fabric.Node) { n.HandleByKey(ctx, 2, keyIsType, slow) }
 	topic := func(ctx context.Context, n *fabric.Node) { n.HandleTopic(ctx, "news", 1, slow) }
 	receiveOne := func(ctx context.Context, n *fabric.Node) { n.Receive(ctx) }
-	fast := fabric.Message{To: "b", Type: "k"}
+	fast := fabric.Message{To: "b", Type: "k", Mode: fabric.Fast}
 	reliable := fabric.Message{To: "b", Mode: fabric.Reliable}
 	allButTheFirst := []string{"messages=4"}
 
