@@ -42,7 +42,7 @@ func (l *leavingNode) reconnect() {
 func (l *leavingNode) missBroadcasts(count int) {
 	l.peerLink.Sever()
 	time.Sleep(10 * time.Millisecond)
-	l.witness.Send(l.t.Context(), "peer", nil) // the bounce removes the peer from the view
+	l.witness.SendMsg(l.t.Context(), &fabric.Message{To: "peer", Mode: fabric.Fast}) // the bounce removes the peer from the view
 	time.Sleep(time.Second)
 
 	l.send(count, fabric.Everyone, fabric.Reliable)
