@@ -32,6 +32,14 @@ func BenchmarkCalls(b *testing.B) {
 		go c.receiver.Handle(c.ctx, 1, c.count)
 		c.compareBursts(fabric.Message{To: "receiver"})
 	})
+	run("send-fast", func(c *callBench) {
+		go c.receiver.Handle(c.ctx, 1, c.count)
+		c.compareBursts(fabric.Message{To: "receiver", Mode: fabric.Fast})
+	})
+	run("broadcast", func(c *callBench) { c.compareBroadcasts(fabric.Message{To: fabric.Everyone}) })
+	run("broadcast-fast", func(c *callBench) { c.compareBroadcasts(fabric.Message{To: fabric.Everyone, Mode: fabric.Fast}) })
+	run("typed-send", (*callBench).compareTypedSends)
+	run("typed-call", (*callBench).compareTypedCalls)
 	run("send-by-key", func(c *callBench) {
 		go c.receiver.HandleByKey(c.ctx, callBenchWorkers, c.nextKey, c.count)
 		c.compareBursts(fabric.Message{To: "receiver"})
@@ -48,6 +56,9 @@ func BenchmarkCalls(b *testing.B) {
 		go c.receiver.Handle(c.ctx, 1, c.echo)
 		c.compareRequests("", c.request)
 	})
+	run("request-15us", func(c *callBench) { c.compareRequestsWithWork(15 * time.Microsecond) })
+	run("request-100us", func(c *callBench) { c.compareRequestsWithWork(100 * time.Microsecond) })
+	run("request-after-send", (*callBench).compareRequestsAfterSends)
 	run("request-by-key", func(c *callBench) {
 		go c.receiver.HandleByKey(c.ctx, callBenchWorkers, c.nextKey, c.echo)
 		c.compareRequests("", c.request)
@@ -74,9 +85,11 @@ const (
 type callBench struct {
 	b                          *testing.B
 	ctx                        context.Context
+	server                     *natstest.Cluster
 	sender, receiver           *fabric.Node
 	plainSender, plainReceiver *nats.Conn
 	data                       []byte
+	receivers                  int64 // of each message of a burst
 
 	keys, received atomic.Int64
 	burstReceived  chan struct{} // never full, because at most two bursts are in flight
@@ -87,6 +100,8 @@ func newCallBench(b *testing.B) *callBench {
 	return &callBench{
 		b:             b,
 		ctx:           b.Context(),
+		server:        s,
+		receivers:     1,
 		receiver:      nodetest.Join(b, s.URL(), "receiver", nodetest.WithLease(time.Minute)),
 		sender:        nodetest.Join(b, s.URL(), "sender", nodetest.WithLease(time.Minute)),
 		plainSender:   s.Connect(nats.SkipSubjectValidation()),
@@ -103,7 +118,7 @@ func (c *callBench) nextKey(*fabric.Message) string { return strconv.FormatInt(c
 
 // count is a handler that signals the end of each burst.
 func (c *callBench) count(context.Context, *fabric.Message) ([]byte, error) {
-	if c.received.Add(1)%callBenchBurst == 0 {
+	if c.received.Add(1)%(c.receivers*callBenchBurst) == 0 {
 		c.burstReceived <- struct{}{}
 	}
 	return nil, nil
@@ -124,6 +139,21 @@ func (c *callBench) compareBursts(m fabric.Message) {
 	compareRounds(c.b,
 		func() { c.sendBursts(func() error { return c.plainSender.PublishMsg(plain) }) },
 		func() { c.sendBursts(func() error { return c.sender.SendMsg(c.ctx, &m) }) })
+}
+
+// compareBroadcasts is compareBursts with further members and plain subscribers.
+func (c *callBench) compareBroadcasts(m fabric.Message) {
+	c.receivers = broadcastReceivers
+	go c.receiver.Handle(c.ctx, 1, c.count)
+	for i := range broadcastReceivers - 1 {
+		go nodetest.Join(c.b, c.server.URL(), nodetest.NumberedPID(i), nodetest.WithLease(time.Minute)).Handle(c.ctx, 1, c.count)
+		nc := c.server.Connect(nats.SkipSubjectValidation())
+		natstest.Subscribe(c.b, nc, "plain", func(*nats.Msg) { c.count(c.ctx, nil) })
+		natstest.Flush(c.b, nc)
+	}
+
+	natstest.Must(c.sender.AwaitMembers(c.ctx, broadcastReceivers+1))(c.b)
+	c.compareBursts(m)
 }
 
 // sendBursts sends one round. Each burst is sent while the previous one is being received.
