@@ -69,7 +69,7 @@ func TestSmallestMember(t *testing.T) {
 		t.Fatalf("the session is refused with %d", code)
 	}
 	natstest.Must(other.AwaitMembers(natstest.Within(t, nodetest.WaitTimeout), 2))(t)
-	natstest.Check(t, other.SendMsg(t.Context(), &fabric.Message{To: "a", Mode: fabric.Fast, Data: []byte("hello")}))
+	natstest.Check(t, other.Send(t.Context(), "a", []byte("hello")))
 	if m, err := inbox.NextMsg(nodetest.WaitTimeout); err != nil || string(m.Data) != "hello" {
 		t.Fatalf("the member receives %v, %v; want hello", m, err)
 	}
