@@ -62,28 +62,52 @@ func TestFailedItemStartsNoFinishedHostAgain(t *testing.T) {
 	}
 }
 
-func TestCrashedDaemonIsReplaced(t *testing.T) {
+func TestCrashedDaemonIsReplaced(t *testing.T) { natstest.Bubble(t, checkCrashedDaemonIsReplaced) }
+
+// A daemon that somebody stops may exit with 0, and its host then announces a success.
+func TestCrashedDaemonIsReplacedAfterASuccessfulHostHasLeft(t *testing.T) {
+	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		var crashed time.Time
-		var takeover time.Duration
-		runHostsUnderNever(t, s, balance.StrictEpoch, make([]time.Duration, 2), func(ctx context.Context, index, total int) int {
-			switch {
-			case total == 2 && index == 0:
-				time.Sleep(5 * time.Second)
-				crashed = time.Now()
-				return 7
-			case total == 1 && !crashed.IsZero():
-				takeover = time.Since(crashed)
-			default:
-				<-ctx.Done()
+		var stoppedHost sync.WaitGroup
+		defer stoppedHost.Wait()
+		stoppedHost.Go(func() {
+			time.Sleep(2 * time.Second)
+			node, err := fabric.Join(t.Context(), fabric.Config{
+				Cluster: "c", PID: "stopped", NATS: s.Link().Options(), Meta: map[string]string{"done.g": "2 of 3"},
+			})
+			if err != nil {
+				t.Errorf("the stopped host cannot join the fabric: %v", err)
+				return
 			}
-			return exit.OK
+			time.Sleep(time.Second)
+			node.Leave(t.Context())
 		})
 
-		if got := takeover.Truncate(time.Second); got != failedHostTimeout {
-			t.Errorf("the other host has taken over after %v, want %v", takeover, failedHostTimeout)
-		}
+		checkCrashedDaemonIsReplaced(t, s)
 	})
+}
+
+// checkCrashedDaemonIsReplaced runs two daemons, of which one crashes after 5 s.
+func checkCrashedDaemonIsReplaced(t *testing.T, s *natstest.Server) {
+	var crashed time.Time
+	var takeover time.Duration
+	runHostsUnderNever(t, s, balance.StrictEpoch, make([]time.Duration, 2), func(ctx context.Context, index, total int) int {
+		switch {
+		case total == 2 && index == 0:
+			time.Sleep(5 * time.Second)
+			crashed = time.Now()
+			return 7
+		case total == 1 && !crashed.IsZero():
+			takeover = time.Since(crashed)
+		default:
+			<-ctx.Done()
+		}
+		return exit.OK
+	})
+
+	if got := takeover.Truncate(time.Second); got != failedHostTimeout {
+		t.Errorf("the other host has taken over after %v, want %v", takeover, failedHostTimeout)
+	}
 }
 
 // A host joins while a failed one waits. The failure was under the former total, so it must neither
