@@ -122,6 +122,24 @@ func TestCachedHasOwnWritesAtOnce(t *testing.T) {
 	})
 }
 
+func TestCachedHasTheResultOfAnUpdateThatChangesNothing(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		writer, link := open(t, s, "w"), s.Link()
+		set := setOf(t, join(t, link, "r"))
+		put(t, set, "flag", "off")
+		cached(t, set)
+		link.Delay(100 * time.Millisecond)
+
+		// The copy holds the flag back while it reads the long value, which outlasts the Update.
+		put(t, writer, "routes", string(make([]byte, 4000)))
+		put(t, writer, "flag", "on")
+		natstest.Must(set.Update(t.Context(), "flag", func([]byte) ([]byte, error) { return []byte("on"), nil }))(t)
+		if got := cached(t, set); got["flag"] != "on" {
+			t.Errorf("the copy has flag=%s after the Update, want on", got["flag"])
+		}
+	})
+}
+
 func TestCachedSaysWhenItMayBeStale(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		writer, link := open(t, s, "w"), s.Link()
