@@ -231,6 +231,21 @@ func TestAbsentMember(t *testing.T) {
 	}
 }
 
+func TestMemberThatNeverReturnsCausesNoReport(t *testing.T) {
+	withSender(t, func(t *testing.T, f *fixture) {
+		f.broadcast(1, 10)
+		f.answer(wire.Position{First: 1, Next: 2})
+		f.list()
+
+		const interval = 7 * time.Second // so a broadcast finds the expired member before a tick does
+		for range 2 * maxSilence / interval {
+			sleep(interval)
+			f.broadcast(1, 10)
+		}
+		wantNumbers(t, "the reports", f.reports)
+	})
+}
+
 func TestMemberThatFailedBeforeTheFirstBroadcastIsOwedIt(t *testing.T) {
 	withSender(t, func(t *testing.T, f *fixture) {
 		f.list()
