@@ -200,6 +200,28 @@ func TestStandardSendWaitsForItsReceiver(t *testing.T) {
 	})
 }
 
+func TestFullInboxTakesNoFurtherWindow(t *testing.T) {
+	natstest.Long(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, _, b := joinTwo(t, s, func(c *fabric.Config) { c.Inbox.Bytes = 1 << 20 })
+		data := make([]byte, 64<<10)
+		for a.Send(t.Context(), "b", data) == nil {
+		}
+		full := b.Stats().Waiting
+
+		for range 6 { // longer than a sender keeps a link that it does not use
+			time.Sleep(time.Minute)
+			if err := a.Send(t.Context(), "b", data); !errors.Is(err, fabric.ErrInboxFull) {
+				t.Errorf("Send = %v, want ErrInboxFull", err)
+			}
+		}
+		synctest.Wait()
+		if got := b.Stats().Waiting; got != full {
+			t.Errorf("the inbox has %d messages, want %d", got, full)
+		}
+	})
+}
+
 func TestStandardHandlersSendToEachOther(t *testing.T) {
 	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {

@@ -90,12 +90,19 @@ func (l *Link) retireIfStale(incarnation uint64, clock func() time.Time) bool {
 		return false
 	}
 
-	if !mayHaveRestarted && (!l.started || elapsed(l.timer.due, clock()) < wire.LinkIdleTimeout/2) {
+	if !mayHaveRestarted && (!l.started || l.wasUsedRecently(clock())) {
 		return false
 	}
 	l.err, l.retryOnNewLink = ErrLinkReplaced, true
 	close(l.progress)
 	return true
+}
+
+// wasUsedRecently reports whether the receiver will remember the link for some time. A link that
+// refuses messages is in use too: a new one would get a new window, and overfill the receiver's
+// inbox. The caller holds l.mu.
+func (l *Link) wasUsedRecently(now time.Time) bool {
+	return min(elapsed(l.timer.due, now), elapsed(l.standard.refusalProbe, now)) < wire.LinkIdleTimeout/2
 }
 
 // elapsed returns the time from then to now, including any time for which the machine was suspended. The
