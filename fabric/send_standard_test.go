@@ -310,6 +310,30 @@ func TestSuccessorGetsNothingTwice(t *testing.T) {
 	}
 }
 
+func TestRequestBehindASendToAPredecessorIsFreed(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := join(t, s, "a", new(idLog).collectReports)
+		b, linkB := joinLink(t, s, "b")
+		await(t, a, "a", "b")
+		sendPattern(t, a, "bs")
+		synctest.Wait()
+		crashAndAwaitDisconnect(b, linkB)
+
+		// The request names the send, which the successor never gets.
+		joined := natstest.Go(func() *fabric.Node { return join(t, s, "b") })
+		time.Sleep(100 * time.Millisecond)
+		_, _ = a.Request(within(t, 100*time.Millisecond), "b", nil)
+		logHandled(t, <-joined)
+		time.Sleep(40 * time.Second)
+
+		positions := natstest.Must(s.Connect().SubscribeSync("fab.c.*.r.a.b.>"))(t)
+		if m, err := positions.NextMsg(5 * time.Second); err == nil {
+			t.Errorf("the successor still publishes to %s, want silence", m.Subject)
+		}
+	})
+}
+
 func TestUnreadInboxCostsBroadcastersNothing(t *testing.T) {
 	for _, size := range []int{64 << 10, 300 << 10} {
 		natstest.RunBubble(t, fmt.Sprint(size, " bytes"), func(t *testing.T, s *natstest.Server) {
