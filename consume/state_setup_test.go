@@ -22,6 +22,7 @@ func TestJoinRefusesAStreamThatCouldLoseStates(t *testing.T) {
 			"allow_msg_ttl":  func(cfg *jetstream.StreamConfig) { cfg.AllowMsgTTL = false },
 			"in memory":      func(cfg *jetstream.StreamConfig) { cfg.Storage = jetstream.MemoryStorage },
 			"age limit":      func(cfg *jetstream.StreamConfig) { cfg.MaxAge = time.Hour },
+			"max_age to 0":   func(cfg *jetstream.StreamConfig) { cfg.MaxAge, cfg.SubjectDeleteMarkerTTL = time.Hour, time.Hour },
 			"size limit":     func(cfg *jetstream.StreamConfig) { cfg.MaxBytes = 1 << 20 },
 			"lacks subjects": func(cfg *jetstream.StreamConfig) { cfg.Subjects = []string{"bills.progress.*"} },
 		} {

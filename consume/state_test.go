@@ -358,14 +358,11 @@ func (d *deployment) joinPartitioned(pid string, cfg Config) *stateMember {
 	return &stateMember{process: p, Consumer: natstest.Must(Join(d.t.Context(), p.node, cfg))(d.t)}
 }
 
-// Without subject delete markers, which Join therefore demands, the restart would delete the state.
-func TestStatesOutlastTheAgeLimitOfOutputs(t *testing.T) {
+// Join refuses an age limit, but somebody can add one while members run.
+func TestStatesOutlastAnAddedAgeLimit(t *testing.T) {
 	natstest.Medium(t)
 	withStates(t, func(t *testing.T, d *deployment) {
-		cfg := Config{Output: d.stateOutput(func(cfg *jetstream.StreamConfig) {
-			cfg.MaxAge = 5 * time.Second
-			cfg.SubjectDeleteMarkerTTL = time.Second
-		})}
+		cfg := Config{Output: d.stateOutput()}
 		bill := func(ctx context.Context, m *Message, state *total) error {
 			m.Publish("bills.of."+m.Key, fmt.Append(nil, state.Orders))
 			return countOrder(ctx, m, state)
@@ -373,14 +370,18 @@ func TestStatesOutlastTheAgeLimitOfOutputs(t *testing.T) {
 		a := d.startWithState("a", cfg, bill)
 		d.order("ada", "")
 		a.awaitState(t, "ada", total{1})
-		a.stop()
 
+		unlimited := natstest.Stream(t, d.js, cfg.Output.Stream).CachedInfo().Config
+		limited := unlimited
+		limited.MaxAge, limited.Duplicates = 5*time.Second, time.Second
+		natstest.UpdateStream(t, d.js, limited)
 		time.Sleep(10 * time.Second)
-		d.crashServer()
 		if got := d.stored("bills.of.*"); slices.Contains(got, "0") {
 			t.Fatalf("the outputs are %q, want the first one expired", got)
 		}
+		a.stop()
 
+		natstest.UpdateStream(t, d.js, unlimited)
 		d.order("ada", "")
 		d.startWithState("b", cfg, bill).awaitState(t, "ada", total{2})
 	})
