@@ -346,6 +346,48 @@ func TestStatesContinueWithANewPartitioning(t *testing.T) {
 	})
 }
 
+// The manual stops the publishers before a subject is added. If they run, the former group can
+// change a key after a message of the added subject, and the new group passes over that message.
+func TestStatesContinueWithAnAddedSubject(t *testing.T) {
+	natstest.Medium(t)
+	for _, tt := range []struct {
+		name    string
+		stopped bool
+		want    total
+	}{
+		{"publishers stopped", true, total{3}},
+		{"publishers running", false, total{2}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			withStates(t, func(t *testing.T, d *deployment) {
+				publish := func() {
+					natstest.Must(d.js.Publish(t.Context(), "orders.ada.refund", nil))(t)
+					d.order("ada", "")
+				}
+				a := d.startWithState("a", Config{Subjects: []string{"orders.*.new"}}, countOrder)
+				d.order("ada", "")
+				a.awaitState(t, "ada", total{1})
+				noted := time.Now()
+				time.Sleep(time.Second)
+				if !tt.stopped {
+					publish()
+					a.awaitState(t, "ada", total{2})
+				}
+				a.stop()
+
+				natstest.Check(t, DeleteGroup(t.Context(), a.process.node, Config{Group: "g"}))
+				b := d.startWithState("b", Config{Subjects: []string{"orders.*.new", "orders.*.refund"}, Start: Start{At: noted}}, countOrder)
+				if tt.stopped {
+					publish()
+				}
+				time.Sleep(10 * time.Second)
+
+				b.awaitState(t, "ada", tt.want)
+			})
+		})
+	}
+}
+
 // joinPartitioned partitions the stream ORDERS, and joins the group g.
 func (d *deployment) joinPartitioned(pid string, cfg Config) *stateMember {
 	d.t.Helper()
