@@ -222,6 +222,17 @@ func TestFullInboxTakesNoFurtherWindow(t *testing.T) {
 	})
 }
 
+func TestWaitingSendsLeaveSpaceForOtherMessages(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, _, _ := joinTwo(t, s, func(c *fabric.Config) { c.Inbox.Bytes = 2 << 20 })
+		data := make([]byte, 64<<10)
+		for a.Send(t.Context(), "b", data) == nil {
+		}
+
+		mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Acked, Data: data})
+	})
+}
+
 func TestStandardHandlersSendToEachOther(t *testing.T) {
 	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
@@ -331,6 +342,22 @@ func TestRequestBehindASendToAPredecessorIsFreed(t *testing.T) {
 		if m, err := positions.NextMsg(5 * time.Second); err == nil {
 			t.Errorf("the successor still publishes to %s, want silence", m.Subject)
 		}
+	})
+}
+
+func TestRequestBehindASendToAPredecessorIsAnswered(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := join(t, s, "a", new(idLog).collectReports)
+		b, link := joinLink(t, s, "b")
+		await(t, a, "a", "b")
+		link.Cut()
+		sendPattern(t, a, "s")
+		await(t, a, "a")
+		crashAndAwaitDisconnect(b, link)
+
+		handled := logHandled(t, join(t, s, "b"))
+		sendPattern(t, a, "q")
+		wantIDs(t, "handled by the successor", handled, 2)
 	})
 }
 

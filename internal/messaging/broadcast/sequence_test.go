@@ -84,6 +84,8 @@ func TestSequenceKeepsTheOrder(t *testing.T) {
 			r.send(2)
 		}, []string{"b1", "s1", "b2", "s2"}, 0},
 		{"the link has failed", func(r *receiver) { r.broadcast(1, 5); r.poll(1, 1, 0) }, []string{"b1"}, 0},
+		{"the link before a request has failed", func(r *receiver) { r.request(0, 5); r.poll(1, 0, 0) }, []string{"request"}, 0},
+		{"the link before a request is being repaired", func(r *receiver) { r.request(0, 5); r.poll(1, 0, 5) }, nil, 0},
 		{"the sender gives up", func(r *receiver) { r.broadcast(1, 0); r.broadcast(3, 0); r.broadcast(6, 0); r.poll(6, 6, 0) }, []string{"b1", "b3", "b6"}, 0},
 		{"a skipped broadcast had named a send", func(r *receiver) { r.broadcast(1, 0); r.broadcast(3, 0); r.poll(3, 3, 1); r.send(1) }, []string{"b1", "s1", "b3"}, 0},
 		{"the start is not known", func(r *receiver) { r.broadcast(5, 0) }, nil, 0},
