@@ -111,7 +111,7 @@ func TestWrongServerClockRunsNoPeriodEarlyOrTwice(t *testing.T) {
 func TestBackoffOfAClockThatWasAheadEnds(t *testing.T) {
 	sched := periodFollower(Every(time.Hour))
 	failed := Run{From: atHour(0), Due: atHour(1), Began: atHour(73), Ended: atHour(73), RetryAt: atHour(73.1), Attempt: 1, Failure: "503"}
-	rec := jobRecord{Job: Job{Since: atHour(0), Schedule: sched.id, Next: atHour(2), Runs: []Run{failed}}}
+	rec := jobRecord{Since: atHour(0), Schedule: sched.id, Next: atHour(2), Runs: []Run{failed}}
 
 	if got, want := finishDuePeriods(t, &rec, atHour(1.5), sched), "0-1+"; got != want {
 		t.Errorf("the periods are %q, want %q", got, want)
@@ -121,7 +121,7 @@ func TestBackoffOfAClockThatWasAheadEnds(t *testing.T) {
 func TestAbandonedPeriodIsRetriedAtTheNextTime(t *testing.T) {
 	sched := periodFollower(Every(time.Hour))
 	crashed := Run{From: atHour(0), Due: atHour(1), Began: atHour(1.1), Attempt: MaxAttempts}
-	rec := jobRecord{Job: Job{Since: atHour(0), Schedule: sched.id, Next: atHour(2), Runs: []Run{crashed}}}
+	rec := jobRecord{Since: atHour(0), Schedule: sched.id, Next: atHour(2), Runs: []Run{crashed}}
 
 	if got := finishDuePeriods(t, &rec, atHour(1.9), sched); got != "" {
 		t.Errorf("before the next time, the periods are %q, want none", got)
@@ -147,7 +147,7 @@ func TestPeriodsEndWithTheirSchedule(t *testing.T) {
 	sched := periodFollower(untilNoon{})
 	sched.warnOnce = func(message string) { t.Errorf("got the warning %q, want none", message) }
 	last := Run{From: atHour(11), Due: atHour(12), Began: atHour(12), Ended: atHour(12), RetryAt: atHour(12.1), Attempt: 1, Failure: "503"}
-	rec := jobRecord{Job: Job{Since: atHour(11), Schedule: sched.id, Runs: []Run{last}}}
+	rec := jobRecord{Since: atHour(11), Schedule: sched.id, Runs: []Run{last}}
 
 	retry, due, err := rec.decideScheduled(atHour(20), sched)
 	if !due || err != nil {

@@ -124,7 +124,8 @@ func startLeafWithoutHub(t *testing.T) *natstest.Link {
 func TestStreamConnLeavesALeafNodeWithoutItsHub(t *testing.T) {
 	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, hub *natstest.Server) {
-		js := openStreamConn(t, dialInSequence(hub.Link(), startLeafWithoutHub(t), hub.Link()))
+		// The hub is a standalone server, so Join also reads the greetings of the two other addresses.
+		js := openStreamConn(t, dialInSequence(hub.Link(), hub.Link(), hub.Link(), startLeafWithoutHub(t), hub.Link()))
 
 		time.Sleep(maxCutOffTime)
 

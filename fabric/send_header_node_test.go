@@ -45,7 +45,7 @@ func TestHeadersAreBatchedOnlyForMembers(t *testing.T) {
 			header := nats.Header{} // reused, so the node must copy it
 			for i := range burst {
 				header.Set("N", strconv.Itoa(i))
-				mustSendMsg(t, t.Context(), a, &fabric.Message{To: tc.to, Topic: tc.topic, Header: header, Data: []byte("x")})
+				mustSendMsg(t, t.Context(), a, &fabric.Message{To: tc.to, Topic: tc.topic, Mode: fabric.Fast, Header: header, Data: []byte("x")})
 			}
 			time.Sleep(time.Second)
 

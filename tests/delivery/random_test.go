@@ -21,9 +21,10 @@ var seedRange = flag.String("seeds", "1-8", "the seeds of TestRandomDelivery: on
 
 var members = []fabric.PID{"a", "b", "c", "d"}
 
+const guest fabric.PID = "guest"
+
 const (
-	guest        fabric.PID = "guest"
-	faultsInARun            = 5
+	faultsInARun = 5
 	// settleTime is enough for every repair and report after the last fault.
 	settleTime = 40 * time.Second
 )

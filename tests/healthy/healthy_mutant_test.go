@@ -34,7 +34,7 @@ func TestHealthyWorkMutants(t *testing.T) {
 		},
 		{
 			Name: "partitions are released only together", File: "balance/config.go",
-			Old: "&& !reportsChanges", New: "&& !reportsChanges && false",
+			Old: "&& !c.reportsChanges()", New: "&& !c.reportsChanges() && false",
 			Suites: cells("slow_unit/ideal"),
 		},
 	})

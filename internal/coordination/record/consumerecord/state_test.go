@@ -58,11 +58,11 @@ func TestStateStamp(t *testing.T) {
 		at     time.Time
 		want   bool
 	}{
-		"the newest message":               {"ORDERS", 10, at(10), true},
-		"an earlier one":                   {"ORDERS", 7, at(7), true},
+		"the newest message":                {"ORDERS", 10, at(10), true},
+		"an earlier one":                    {"ORDERS", 7, at(7), true},
 		"a later one, after a clock's step": {"ORDERS", 11, at(2), false},
-		"one of a recreated stream":        {"ORDERS", 1, at(20), false},
-		"one of another stream":            {"CARTS", 7, at(7), false},
+		"one of a recreated stream":         {"ORDERS", 1, at(20), false},
+		"one of another stream":             {"CARTS", 7, at(7), false},
 	} {
 		if got := stamp.Passed(tt.stream, tt.seq, tt.at); got != tt.want {
 			t.Errorf("%s: Passed = %t, want %t", name, got, tt.want)
