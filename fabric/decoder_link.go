@@ -9,7 +9,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
-// decodeLinked handles a publish on a message link. broadcast is the number that its stamp names, or 0.
+// decodeLinked handles a publish on a message link. broadcast is the number that its stamp names,
+// or 0.
 func (d *decoder) decodeLinked(m *nats.Msg, org *origin, t wire.Tag, broadcast uint64) {
 	in := d.in
 	if t.Kind == wire.KindProbe {

@@ -4,7 +4,8 @@ package broadcast
 // crashes cost no more than one.
 const maxLogBytes = 16 << 20
 
-// entryOverhead is what an entry counts for beside its frame, so that tiny broadcasts are limited too.
+// entryOverhead is what an entry counts for beside its frame, so that tiny broadcasts are limited
+// too.
 const entryOverhead = 64
 
 // An entry is one publish, which may have many broadcasts.

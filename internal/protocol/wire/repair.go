@@ -12,7 +12,8 @@ const (
 	CodeBroadcastFull = "fabFull"
 )
 
-// RepairID and RepairSecret fill those fields of the tags. The ID is not 1, which would open a link.
+// RepairID and RepairSecret fill those fields of the tags. The ID is not 1, which would open a
+// link.
 const (
 	RepairID     = 2
 	RepairSecret = "0000000000"
@@ -34,7 +35,8 @@ func (p Poll) Append(b []byte) []byte {
 	return appendNumbers(append(b, p.Nonce...), p.Serial, p.Start, p.Last, uint64(p.Send.Link), p.Send.Seq)
 }
 
-// ParsePoll parses the result of [Poll.Append]. It ignores further bytes, which later releases may add.
+// ParsePoll parses the result of [Poll.Append]. It ignores further bytes, which later releases may
+// add.
 func ParsePoll(b []byte) (p Poll, ok bool) {
 	r := NewFrameReader(b)
 	var link uint64
@@ -69,8 +71,8 @@ func ParseCopy(b []byte) (c Copy, ok bool) {
 type Position struct {
 	Nonce string // of the process
 	Poll  uint64 // the Serial of the poll that this answers, or 0
-	// The process has accounted for the numbers from First up to Next, which is excluded. Both are 0
-	// while it does not know where to start.
+	// The process has accounted for the numbers from First up to Next, which is excluded. Both are
+	// 0 while it does not know where to start.
 	First, Next uint64
 	Lacks       uint64 // how many numbers from Next on it needs copies of
 	Rejected    uint64 // how many broadcasts its inbox has rejected since First
@@ -86,7 +88,8 @@ func (p Position) Append(b []byte) []byte {
 	return appendNumbers(append(b, p.Nonce...), p.Poll, p.First, p.Next, p.Lacks, p.Rejected, needsPoll)
 }
 
-// ParsePosition parses the result of [Position.Append]. It ignores further bytes, as ParsePoll does.
+// ParsePosition parses the result of [Position.Append]. It ignores further bytes, as ParsePoll
+// does.
 func ParsePosition(b []byte) (p Position, ok bool) {
 	r := NewFrameReader(b)
 	var needsPoll uint64

@@ -81,10 +81,12 @@ WHAT is one or more of these. Without it, all are measured, which takes two minu
   send       messages to one member, in the default mode standard
   broadcast  messages to four members, in the default mode
   request    requests, 64 at a time
-  fast       messages to one member, in the mode fast, which can lose them as nats.go can
+  fast       messages to one member, in the mode fast, which can lose them as
+             nats.go can
   reliable   messages to one member, in the mode reliable
   durable    stored messages; nats.go uses PublishAsync and Consume
-  large      messages of 10 MB in the default mode; nats.go publishes parts of 256 KiB
+  large      messages of 10 MB in the default mode; nats.go publishes parts of
+             256 KiB
   failover   time without a leader after a crash, with a lease of --ttl or 2s;
              nats.go uses a key with a TTL, and does not stop the old leader
   rebalance  time until four members have new shares after a fifth has left;
