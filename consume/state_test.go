@@ -320,7 +320,7 @@ func TestReplayCountsNoMessageTwice(t *testing.T) {
 		b.awaitTotals(t, 2, 4)
 		b.stop()
 
-		// After the purge, a replay computes the states anew.
+		// After the purge, a replay computes the states again.
 		natstest.Check(t, natstest.Stream(t, d.js, ownStates.Stream).Purge(t.Context(), jetstream.WithPurgeSubject(consumerecord.AllStates(ownStates.Progress))))
 		natstest.Must(ResetGroup(t.Context(), admin, group))(t)
 		d.startWithState("c", cfg, func(_ context.Context, _ *Message, state *total) error {

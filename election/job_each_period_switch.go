@@ -92,7 +92,7 @@ func (rec *jobRecord) leavePeriods(now time.Time, sched scheduleState) bool {
 // waitingPeriodsAdvice says why Each and Once do not run a job, and what to do.
 func waitingPeriodsAdvice(resetCommand string) string {
 	return "the job has periods that have not run; let a host with EachPeriod or --every-period finish them, " +
-		"or leave them out for good: " + resetCommand
+		"or leave them out permanently: " + resetCommand
 }
 
 // hasWaitingPeriods reports whether a period has ended that is not covered. s is the schedule of

@@ -16,8 +16,8 @@ import (
 
 // ResetJob makes a job of [Election.EachPeriod] continue with the period that contains from. An
 // earlier time than [Job.Covered] runs all periods since then, even finished ones. A later time
-// leaves out the waiting periods before it for good. An unfinished period loses its finished steps.
-// A pause stays in effect, and the fabric's history shows the reset.
+// leaves out the waiting periods before it permanently. An unfinished period loses its finished
+// steps. A pause stays in effect, and the fabric's history shows the reset.
 //
 // The error wraps [ErrTaken] if the job is running, so pause a busy job first. It wraps
 // [ErrNoElection] if no host has stored the job yet, and [ErrConfig] if the job does not use

@@ -40,7 +40,7 @@ func (j *Job) deletedWith() string {
 }
 
 func (f *Fabric) dropPeriodsAdvice(j *Job) string {
-	return "to leave out the waiting periods for good: " + f.command("job reset %s --from now", j.Name)
+	return "to leave out the waiting periods permanently: " + f.command("job reset %s --from now", j.Name)
 }
 
 // checkPeriodTiming is checkJobTiming for a job that covers every period. A job that catches up
@@ -49,7 +49,7 @@ func (f *Fabric) checkPeriodTiming(j *Job) {
 	const restart = "if a run hangs, restart its host, and the period is resumed; "
 
 	if j.Slow {
-		fix := restart + "to leave out this period for good: " + f.command("job cancel %s", j.Name)
+		fix := restart + "to leave out this period permanently: " + f.command("job cancel %s", j.Name)
 		f.addJobProblem(CodeJobSlow, j, fix, "%s has been running%s for %s, but usually takes %s",
 			j.Name, onHost(j.By), ago(f.Time.Sub(j.Began)), ago(j.MedianTook))
 	}
