@@ -98,7 +98,7 @@ func TestMarksOfTestsAreRecognized(t *testing.T) {
 
 // Every guarantee has a row that names its tests, and .ci/run runs at least one test of every row.
 func TestGuaranteesAreTested(t *testing.T) {
-	const page = "docs/internals/guarantee-tests.md"
+	const page = "tests/guarantee-tests.md"
 	rows := checkout.Read(t, page)
 
 	guarantees := strings.Split(checkout.Read(t, "docs/reference/guarantees.md"), "\n### ")[1:]

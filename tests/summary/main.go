@@ -1,7 +1,7 @@
 // Command summary turns the output of go test -json into the report that .ci/run prints.
 //
 //	go test -json ./... | tee events | summary print
-//	summary count [docs/internals/guarantee-tests.md] <events
+//	summary count [tests/guarantee-tests.md] <events
 //
 // The verb print shows what a plain go test would show: a line for each package, and the output of the
 // tests that failed. The verb count adds up the results, and groups the skipped tests by their reason,

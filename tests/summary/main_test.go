@@ -23,7 +23,7 @@ func events(test, action string, output ...string) string {
 }
 
 func TestReports(t *testing.T) {
-	page, err := os.ReadFile("../../docs/internals/guarantee-tests.md")
+	page, err := os.ReadFile("../guarantee-tests.md")
 	if err != nil {
 		t.Fatal(err)
 	}
