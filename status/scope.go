@@ -21,6 +21,7 @@ type Part string
 
 // The parts of a fabric.
 const (
+	PartMembers   Part = "members"   // no other part
 	PartElections Part = "elections" // elections and jobs
 	PartGroups    Part = "groups"    // balance groups and consumer groups
 	PartLocks     Part = "locks"
@@ -34,7 +35,7 @@ func (s Scope) check() error {
 		if s.Name != "" {
 			return names.Check("name", s.Name)
 		}
-	case "", PartLocks, PartValues, PartMail:
+	case "", PartMembers, PartLocks, PartValues, PartMail:
 		if s.Name != "" {
 			return errors.New("set Only.Name only with PartElections or PartGroups")
 		}

@@ -3,6 +3,7 @@ package status
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -21,6 +22,9 @@ const valuesWarningPercent = 80
 // values. Its numbers are 0 if there is no set.
 type Values struct {
 	Sets []ValueSet `json:"sets"` // those that have a key, in the order of their names
+	// Uncounted says that the time has not sufficed to count the keys, so Sets is empty. The size
+	// of the bucket is known nevertheless.
+	Uncounted bool `json:"uncounted,omitempty"`
 	// MaxKeys is how many keys each set can have.
 	MaxKeys int `json:"max_keys,omitempty"`
 	// BucketBytes is the size of the whole bucket, which also stores leases, locks and jobs. Once
@@ -49,7 +53,8 @@ func (v Values) PercentUsed() int {
 //
 // Without the permission to create a consumer, the first count takes a request for each key. That
 // gets half of the time that ctx has left, so that the other parts of a snapshot are still read. A
-// later call continues where this one stopped, and the bucket's size is known meanwhile.
+// later call continues where this one stopped, and the bucket's size is known meanwhile. A count that
+// only runs out of time is no error, because a healthy fabric may have many keys or a slow link.
 func (r *reader) readValueSets(ctx context.Context) (Values, error) {
 	countCtx := ctx
 	if deadline, ok := ctx.Deadline(); ok {
@@ -63,6 +68,10 @@ func (r *reader) readValueSets(ctx context.Context) (Values, error) {
 	if len(sets) == 0 && countErr == nil {
 		return v, nil
 	}
+	timedOut := errors.Is(countErr, context.DeadlineExceeded)
+	if timedOut {
+		countErr = nil
+	}
 	for _, set := range sets {
 		v.Sets = append(v.Sets, ValueSet{Name: set.Name, Keys: set.Keys, Bytes: set.Bytes})
 	}
@@ -70,6 +79,7 @@ func (r *reader) readValueSets(ctx context.Context) (Values, error) {
 
 	use, err := r.records.valueStore.Usage(ctx, bucketkey.AllSharedValues)
 	if err == nil && use.Keys > 0 {
+		v.Uncounted = timedOut
 		v.BucketBytes = use.Bytes
 		v.MaxBucketBytes = valuerecord.LimitsOf(use.Capacity).Grow
 	}

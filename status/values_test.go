@@ -7,9 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/memcluster"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 	"github.com/natsfabric/natsfabric/status"
 	"github.com/natsfabric/natsfabric/values"
 )
@@ -95,6 +100,39 @@ func TestRoomForValuesIsAProblemBeforeItIsUsedUp(t *testing.T) {
 		natstest.Must(status.Read(t.Context(), status.Config{Conn: nc, Cluster: "shop"}))(t)
 		if got, limit := nc.Stats().InBytes, uint64(stored*16_000/10); got > limit {
 			t.Errorf("a snapshot has fetched %d bytes, want at most %d", got, limit)
+		}
+	})
+}
+
+func TestSlowCountOfValuesIsNoFailure(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		// Records without a label take a request each, which makes over 30 round trips.
+		node := join(t, s.Link(), "a", func(c *fabric.Config) { c.BucketBytes = 4 << 20 })
+		bucket := inside.Host(node).Session.Bucket()
+		for i := range 1100 {
+			w := kv.Write{Key: bucketkey.SharedValue("flags", fmt.Sprint(i)), Value: make([]byte, 1500)}
+			natstest.Must(bucket.Put(t.Context(), w))(t)
+		}
+		far := s.Link()
+		cfg := status.Config{Conn: s.Connect(nats.InProcessServer(far)), Cluster: "shop"}
+		far.Delay(100 * time.Millisecond)
+
+		f := natstest.Must(status.Read(natstest.Within(t, 5*time.Second), cfg))(t)
+		if len(f.Unread) > 0 {
+			t.Errorf("the unread parts are %v, want none", f.Unread)
+		}
+		if !f.Values.Uncounted {
+			t.Errorf("the values are %+v, want them uncounted", f.Values)
+		}
+		if len(f.Problems) != 1 || f.Problems[0].Code != status.CodeValuesFilling {
+			t.Errorf("the problems are %+v, want only the room for values", f.Problems)
+		}
+
+		cfg.Only.Part = status.PartMembers
+		f = natstest.Must(status.Read(natstest.Within(t, 5*time.Second), cfg))(t)
+		if len(f.Members) != 1 || f.Values.Uncounted {
+			t.Errorf("a snapshot of the members has %d and the values %+v, want 1 and no count", len(f.Members), f.Values)
 		}
 	})
 }

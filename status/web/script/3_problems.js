@@ -50,7 +50,7 @@ function outageTexts(f) {
   return [`${who} has not reached NATS`, `If the members cannot reach NATS either, their leases ${verb} by ${formatTime(expiry, true)}${effect}.`]
 }
 
-const neverJoined = f => !f.epoch && !f.elections.length && !f.jobs.length && !f.locks.names && !f.values.sets.length
+const neverJoined = f => !f.epoch && !f.elections.length && !f.jobs.length && !f.locks.names && !f.values.sets.length && !f.values.uncounted
 const mistypedHint = 'If you expected members, check the names of the fabric and the environment.'
 
 // liveHeadline summarizes the problems. Nothing else decides it, so that it always agrees with status and doctor.

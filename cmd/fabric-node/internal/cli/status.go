@@ -69,12 +69,8 @@ func (a *App) ReadStatus(ctx context.Context, cfg status.Config) (*status.Fabric
 	return f, nil
 }
 
-// ReadStatusOnce connects and reads the fabric's status, without the members' vitals.
-func (a *App) ReadStatusOnce(ctx context.Context) (*status.Fabric, error) {
-	return a.ReadPart(ctx, "", "")
-}
-
-// ReadPart is ReadStatusOnce for one part of the fabric. If name is not empty, it reads only that object.
+// ReadPart connects and reads one part of the fabric's status, without the members' vitals. If name
+// is not empty, it reads only that object.
 func (a *App) ReadPart(ctx context.Context, part status.Part, name string) (f *status.Fabric, err error) {
 	err = a.WithStatusConfig(ctx, false, func(cfg status.Config) error {
 		cfg.Ask = 0

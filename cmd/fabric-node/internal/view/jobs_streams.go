@@ -186,7 +186,7 @@ func workloadLines(f *status.Fabric, target advice.Target, width, most int) (lin
 	if l := f.Locks; l.Names > 0 {
 		add("locks", "%d in use, %s", l.Names+l.Uncounted, screen.Plural(l.Waiting, "waiter"))
 	}
-	if len(f.Values.Sets) > 0 {
+	if len(f.Values.Sets) > 0 || f.Values.Uncounted {
 		add("values", "%s", valuesSummary(f.Values))
 	}
 	for _, j := range jobsByUrgency(f.Jobs) {

@@ -39,5 +39,8 @@ func fillOf(v status.Values, set status.ValueSet) float64 {
 
 // valuesSummary counts the sets, and says how much of their room is used.
 func valuesSummary(v status.Values) string {
+	if v.Uncounted {
+		return fmt.Sprintf("values not counted within --timeout (%d%% of their room used)", v.PercentUsed())
+	}
 	return fmt.Sprintf("%s of values (%d%% of their room used)", screen.Plural(len(v.Sets), "set"), v.PercentUsed())
 }
