@@ -158,3 +158,50 @@ func TestSignalWithoutARecordRevokesNothing(t *testing.T) {
 		}
 	})
 }
+
+// The function watches its context, and has no error to report.
+func TestRevokeFollowsTheRuleInAHandler(t *testing.T) {
+	const limit = fabric.DefaultFinishTimeout
+	for _, tt := range []struct {
+		name           string
+		work, wantTime time.Duration
+		underHeld      bool
+		want           error
+	}{
+		{name: "short work finishes", work: limit / 2, wantTime: limit / 2},
+		{name: "long work is interrupted", work: 2 * limit, wantTime: limit, want: lock.ErrRevoked},
+		{name: "long work under Held finishes", work: 2 * limit, wantTime: 2 * limit, underHeld: true},
+	} {
+		natstest.RunBubble(t, tt.name, func(t *testing.T, s *natstest.Server) {
+			a, client, ops := join(t, s, "a", mutex), join(t, s, "client", mutex), operator(t, s)
+			revoked := make(chan (<-chan error), 1)
+			go a.node.Handle(t.Context(), 1, func(ctx context.Context, _ *fabric.Message) ([]byte, error) {
+				err := a.Do(ctx, "x", func(ctx context.Context, _ *lock.Lock) error {
+					if tt.underHeld {
+						ctx = fabric.Held(ctx)
+					}
+					began := time.Now()
+					revoked <- revoke(t, ops, time.Minute)
+					select {
+					case <-ctx.Done():
+					case <-time.After(tt.work):
+					}
+					if got := time.Since(began).Round(time.Second / 2); got != tt.wantTime {
+						t.Errorf("the function has worked for %v, want %v", got, tt.wantTime)
+					}
+					return nil
+				})
+				if !errors.Is(err, tt.want) {
+					t.Errorf("Do = %v, want %v", err, tt.want)
+				}
+				return nil, nil
+			})
+
+			_, err := client.node.Request(natstest.Within(t, time.Minute), "a", nil)
+			if _, failed := errors.AsType[*fabric.RemoteError](err); failed != (tt.want != nil) {
+				t.Errorf("Request = %v, want the handler's result %v", err, tt.want)
+			}
+			natstest.Check(t, <-<-revoked)
+		})
+	}
+}
