@@ -70,3 +70,31 @@ func TestLossDoesNotWaitForEarlierStops(t *testing.T) {
 		t.Error("a worker was started after the loss")
 	}
 }
+
+// A supervisor signals every process, and the worker exits before the pool has asked it to.
+func TestZeroAtASignalDoesNotFinishABatch(t *testing.T) {
+	dir := t.TempDir()
+	p, share := newTestPool(t, dir, process.Grace{Finish: time.Hour})
+	signalCtx, signal := context.WithCancel(t.Context())
+	defer signal()
+	p.signalCtx = signalCtx
+	p.flags.restartPolicy = policyOnFailure
+	p.argv = []string{"sh", "-c", `: >"$1/0"; until [ -e "$1/exit" ]; do sleep 0.01; done`, "sh", dir}
+	whole := &balance.Share{First: 0, Workers: 1, Total: 1}
+	share.Store(whole)
+	p.applyShare(*whole)
+	started(t, dir, "0")
+
+	signal()
+	natstest.Check(t, os.WriteFile(filepath.Join(dir, "exit"), nil, 0o600))
+	w := p.workers[0]
+	natstest.Eventually(t, "the end of the worker", func() bool {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		return p.running == 0
+	})
+
+	if w.finished {
+		t.Error("the worker counts as finished, want it stopped")
+	}
+}
