@@ -34,6 +34,16 @@ func (restoringError) Unwrap() error { return &ForeignError{Key: bucketkey.Open}
 // IsRestoreLock reports whether e, the record of [bucketkey.Open], is that of a restore.
 func IsRestoreLock(e Entry) bool { return string(e.Value) == RestoreLockValue }
 
+// A restoreMark is the metadata that a restore keeps on the bucket: see streamcopy.Restore. Unlike
+// the lock, it comes with every listing of keys.
+type restoreMark struct {
+	Begun    string `json:"natsfabric_restore_sequence"`
+	Complete string `json:"natsfabric_restore_complete"` // set just before the lock is released
+}
+
+// isUnfinished reports whether the bucket may lack records of the backup.
+func (m restoreMark) isUnfinished() bool { return m.Begun != "" && m.Complete == "" }
+
 // ReleaseRestoreLock replaces the lock, whose revision is rev, by the record from the backup. That
 // record opens only the old bucket, so this one stays closed for the fabric's longest lease.
 func (b *Bucket) ReleaseRestoreLock(ctx context.Context, rev uint64, saved []byte) error {

@@ -19,7 +19,7 @@ var (
 
 // A completeBucket remembers the last bucket that had all its records. A move deletes the bucket,
 // and fills a new one record by record, so a key that has not been copied yet looks deleted. The
-// new bucket is locked until it is complete, and then stays complete.
+// new bucket is locked until it is complete, and then stays complete. So is a restored one.
 type completeBucket struct {
 	b       *Bucket
 	created atomic.Pointer[time.Time] // nil until note has succeeded
@@ -35,9 +35,9 @@ func (c *completeBucket) creation() time.Time {
 }
 
 // note records a bucket that a leader has described. It fails if that bucket is locked.
-func (c *completeBucket) note(created time.Time, subjects []string) error {
+func (c *completeBucket) note(created time.Time, config lockSettings) error {
 	c.existed.Store(true)
-	if c.b.lockOf(jetstream.StreamConfig{Subjects: subjects}) != nil {
+	if c.b.lockOf(jetstream.StreamConfig{Subjects: config.Subjects}) != nil || config.Metadata.isUnfinished() {
 		return errIncomplete
 	}
 	c.created.Store(&created)
@@ -75,7 +75,7 @@ func (a AbsenceCheck) Confirm(ctx context.Context) error {
 		return err
 	}
 
-	if err := a.complete.note(info.Created, info.Config.Subjects); err != nil {
+	if err := a.complete.note(info.Created, info.Config); err != nil {
 		return err
 	}
 	if !info.Created.Equal(a.before) {

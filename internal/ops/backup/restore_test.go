@@ -97,6 +97,32 @@ func TestRestoreInterruptedAtEachStep(t *testing.T) {
 	})
 }
 
+func TestNoValueIsAbsentBeforeARestoreHasFinished(t *testing.T) {
+	natstest.Medium(t)
+	withFabric(t, func(t *testing.T, s *site) {
+		s.create(jetstream.StreamConfig{Name: "S"}, 1)
+		f := open(t, s.save(s.source("S")))
+		s.loseAllBut()
+		store := kv.NewValueStore(newBucket(s.client, f.Bucket))
+		confirmAbsence := func() error {
+			_ = store.BeginRead().Confirm(s.ctx()) // the first read of any new bucket is repeated
+			return store.BeginRead().Confirm(s.ctx())
+		}
+
+		err := s.restoreUntil(f, func(request []byte) bool { return bytes.Contains(request, []byte("RESTORE.S ")) })
+		if !errors.Is(err, ErrUnfinished) {
+			t.Fatalf("Restore = %v, want %v", err, ErrUnfinished)
+		}
+		if err := confirmAbsence(); err == nil || !strings.Contains(err.Error(), "run it again") {
+			t.Errorf("after an interrupted restore, Confirm = %v, want the advice to run it again", err)
+		}
+
+		time.Sleep(6 * time.Second) // the server may still wait for a chunk
+		natstest.Check(t, Restore(s.ctx(), f, s.target()))
+		natstest.Check(t, confirmAbsence())
+	})
+}
+
 // refusesJoins checks that the bucket is locked, unless there is none of the data or all of it.
 func (s *site) refusesJoins() bool {
 	t := s.t
