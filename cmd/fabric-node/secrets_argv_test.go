@@ -101,6 +101,9 @@ func TestFlagsTakeNoSecrets(t *testing.T) {
 			if !secretFlagName.MatchString(f.Name) || f.Value.Type() == "bool" || f.Value.Type() == "int" || f.Value.Type() == "uint64" {
 				return
 			}
+			if cmd.CommandPath() == "fabric-node consumer retry" && f.Name == "key" { // a token of a subject
+				return
+			}
 			seen++
 			if !indirectFlagUsage.MatchString(f.Usage) {
 				t.Errorf("%s --%s: %q does not say that it takes a file, a variable or a public key", cmd.CommandPath(), f.Name, f.Usage)

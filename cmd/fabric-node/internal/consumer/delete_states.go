@@ -24,9 +24,9 @@ func HasOnlyStates(a *cli.App, stream jetstream.StreamConfig) bool {
 	return ok && slices.Equal(stream.Subjects, []string{names.StateProgress(a.Opts.Cluster, a.Opts.Env, group) + ".>"})
 }
 
-// purgeStatesCommand returns the command that deletes the states of a deleted group.
-func purgeStatesCommand(g consume.GroupInfo) string {
-	return advice.Target{}.NATS("stream purge %s --subject %s", g.OutputStream, consumerecord.AllStates(g.OutputProgress))
+// purgeStatesAdvice says how to delete the states of a deleted group.
+func purgeStatesAdvice(g consume.GroupInfo) string {
+	return "to delete them: " + advice.Target{}.NATS("stream purge %s --subject %s", g.OutputStream, consumerecord.AllStates(g.OutputProgress))
 }
 
 // deleteStates deletes the states of a deleted group.
@@ -39,8 +39,8 @@ func deleteStates(ctx context.Context, a *cli.App, node *fabric.Node, g consume.
 		err = removeStates(ctx, a, js, g)
 	}
 	if err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
-		return fmt.Errorf("group %s is deleted, but its states remain: %w; delete them as a user who may purge the stream: %s",
-			g.Name, err, purgeStatesCommand(g))
+		return fmt.Errorf("group %s is deleted, but its states remain: %w; use a login that may purge the stream %s",
+			g.Name, err, purgeStatesAdvice(g))
 	}
 	return nil
 }
