@@ -25,6 +25,7 @@ archives:
       - docs
       - deploy
       - examples
+      - tests/guarantee-tests.md
       - src: build/man1/*
         dst: man/man1
       - src: build/completion/*

@@ -12,13 +12,16 @@ import (
 
 // The pages in a release archive link only to files in the archive. .ci/release checks that too, but only at its end.
 func TestArchiveLinks(t *testing.T) {
-	var patterns []string // of the files and directories at the top of the archive
-	for _, m := range regexp.MustCompile(`(?m)^      - "?([\w*.]+)"?$`).FindAllStringSubmatch(checkout.Read(t, ".goreleaser.yaml"), -1) {
+	var patterns []string // of the files and directories of the archive
+	for _, m := range regexp.MustCompile(`(?m)^      - "?([\w*./-]+)"?$`).FindAllStringSubmatch(checkout.Read(t, ".goreleaser.yaml"), -1) {
 		patterns = append(patterns, m[1])
 	}
 	archived := func(file string) bool {
 		top, _, _ := strings.Cut(file, "/")
-		return slices.ContainsFunc(patterns, func(pattern string) bool { ok, _ := path.Match(pattern, top); return ok })
+		return slices.ContainsFunc(patterns, func(pattern string) bool {
+			ok, _ := path.Match(pattern, top)
+			return ok || pattern == file
+		})
 	}
 	if !archived("README.md") {
 		t.Fatalf("the archive has %q, without the README", patterns)
