@@ -9,10 +9,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/base/pause"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/natstest/memcluster"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 const shopPartitions = 16
@@ -373,4 +377,57 @@ func TestNodeStaysReachableAfterItsKeysHaveMoved(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A member that has only refused requests has senders that retry, and one of them could cross the unsubscribe.
+func TestNodeStaysReachableAfterItHasRefusedARequest(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		cfg := Config{Mode: StrictIndex, Partitions: 2, OnRequest: replyNothing}
+		stayer, leaver := joinGroup(t, s, "stayer", cfg), joinGroup(t, s, "leaver", cfg)
+		time.Sleep(time.Second)
+		groupKey := stayer.cfg.Group + "/" + keysOf(stayer.Partitions(), "stayer", 1)[0]
+		if _, err := stayer.requestFrom(t.Context(), "leaver", groupKey, &fabric.Message{}, false); !provesUnhandled(err) {
+			t.Fatalf("a request to the wrong member: %v, want a refusal", err)
+		}
+
+		began := time.Now()
+		natstest.Check(t, leaver.node.Leave(t.Context()))
+
+		if got := time.Since(began).Round(100 * time.Millisecond); got != staleViewTimeout {
+			t.Errorf("Leave took %v, want %v", got, staleViewTimeout)
+		}
+	})
+}
+
+// The second request waits for its key while the queue stops, and returns to the queue only after that.
+func TestRequestBehindABusyKeyIsRefusedWhenItsQueueStops(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, server *natstest.Server) {
+		join := joinOneServer(t, server)
+		owner, _ := join("owner")
+		client, _ := join("client")
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		route := inside.RouteGroup[*fabric.Message](ctx, owner, "shop")
+		defer route.Close()
+		go route.Handle(ctx, 2, func(context.Context, *fabric.Message) ([]byte, error) {
+			time.Sleep(2 * fabric.DefaultFinishTimeout)
+			return []byte("done"), nil
+		})
+		request := func() error {
+			header := nats.Header{wire.HeaderGroupKey: {"shop/cart"}, wire.HeaderGroupOwner: {"owner"}}
+			_, err := client.RequestMsg(within(t, time.Minute), &fabric.Message{To: "owner", Header: header})
+			return err
+		}
+
+		first := natstest.Go(request)
+		time.Sleep(100 * time.Millisecond)
+		second := natstest.Go(request)
+		time.Sleep(100 * time.Millisecond)
+		stop()
+
+		natstest.Check(t, <-first)
+		if err := <-second; !provesUnhandled(err) {
+			t.Errorf("the request that has waited for its key: %v, want a refusal", err)
+		}
+	})
 }
