@@ -53,8 +53,9 @@ func (v Values) PercentUsed() int {
 //
 // Without the permission to create a consumer, the first count takes a request for each key. That
 // gets half of the time that ctx has left, so that the other parts of a snapshot are still read. A
-// later call continues where this one stopped, and the bucket's size is known meanwhile. A count that
-// only runs out of time is no error, because a healthy fabric may have many keys or a slow link.
+// later call continues where this one stopped, and the bucket's size is known meanwhile. A count
+// that only runs out of time is no error, because a healthy fabric may have many keys or a slow
+// link.
 func (r *reader) readValueSets(ctx context.Context) (Values, error) {
 	countCtx := ctx
 	if deadline, ok := ctx.Deadline(); ok {
