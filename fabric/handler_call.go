@@ -82,7 +82,7 @@ func (r *handlerRunner) newCall(ctx context.Context, q *handlerQueue, workers in
 	for i := range c.workers {
 		w, ctx := &c.workers[i], c.ctx
 		if c.backlog != nil {
-			ctx, w.outcome = work.NewOutcome(ctx)
+			ctx, w.outcome = work.NewWorkerOutcome(ctx, &w.busy)
 		}
 		w.call = c
 		w.ctx = context.WithValue(ctx, workerKey{}, w)

@@ -205,3 +205,38 @@ func TestRevokeFollowsTheRuleInAHandler(t *testing.T) {
 		})
 	}
 }
+
+// The handler only starts the work, which takes its lock when the handler's worker is idle.
+func TestLockThatOutlivesItsHandlerIsRevokedLikeAPlainOne(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, client, ops := join(t, s, "a", mutex), join(t, s, "client", mutex), operator(t, s)
+		background := make(chan error, 1)
+		go a.node.Handle(t.Context(), 1, func(ctx context.Context, m *fabric.Message) ([]byte, error) {
+			if string(m.Data) == "start" {
+				time.AfterFunc(time.Millisecond, func() {
+					background <- a.Do(context.WithoutCancel(ctx), "x", func(ctx context.Context, _ *lock.Lock) error {
+						<-ctx.Done()
+						return nil
+					})
+				})
+			}
+			return nil, nil
+		})
+		_, err := client.node.Request(t.Context(), "a", []byte("start"))
+		natstest.Check(t, err)
+		time.Sleep(time.Second)
+
+		began := time.Now()
+		natstest.Check(t, <-revoke(t, ops, time.Minute))
+
+		if got := time.Since(began); got > time.Second {
+			t.Errorf("Revoke took %v, want less than a second", got)
+		}
+		if err := <-background; err != nil {
+			t.Errorf("Do = %v, want the nil of its function", err)
+		}
+		if _, err := client.node.Request(t.Context(), "a", []byte("unrelated")); err != nil {
+			t.Errorf("the worker's next request: %v, want success", err)
+		}
+	})
+}

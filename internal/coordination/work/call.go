@@ -20,17 +20,37 @@ type Call struct {
 	stopCause   error
 }
 
-// CallIn returns the Call to which ctx belongs, or nil outside handlers, jobs and steps.
+// CallIn returns the Call of the innermost handler, job or step to which ctx belongs and that is
+// still running, or nil.
 func CallIn(ctx context.Context) *Call {
 	o, ok := ctx.Value(outcomeKey{}).(*Outcome)
 	if !ok {
 		return nil
 	}
+
+	// The Call is fetched first, so that Outcome.Of ends it if the function returns meanwhile.
+	if call := o.currentCall(); o.running.Load() {
+		return call
+	}
+	return CallIn(o.ctx)
+}
+
+// currentCall returns the Call that the next use of [Outcome.Of] will end.
+func (o *Outcome) currentCall() *Call {
 	for {
 		if call := o.call.Load(); call != nil {
 			return call
 		}
 		o.call.CompareAndSwap(nil, &Call{outcome: o, returned: make(chan struct{})})
+	}
+}
+
+func (c *Call) hasReturned() bool {
+	select {
+	case <-c.returned:
+		return true
+	default:
+		return false
 	}
 }
 
@@ -64,11 +84,11 @@ func (t *Tracker) LingerInCall(call *Call, part context.Context, cause error) {
 	case <-t.overdue:
 	case <-call.outcome.ctx.Done():
 	case <-call.returned:
-		return
 	case <-part.Done():
 	}
 
-	if part.Err() == nil { // otherwise the part has ended for another reason
+	// A part that has ended already had another reason.
+	if part.Err() == nil && !call.hasReturned() {
 		call.mu.Lock()
 		defer call.mu.Unlock()
 		call.finishCause = cause
