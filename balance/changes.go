@@ -25,19 +25,19 @@ type Change struct {
 // Changes reports the members of the group, as [fabric.Node.Changes] does for the fabric. It first yields
 // Joined for each current member, then Synced, and then every change in the order of the views.
 //
-// Updated means that the member has changed its request or its Standing. In a strict mode its indices may
-// arrive some views later, and another Updated reports when it has them all. Indices that move only because
-// other members join or leave are not reported.
+// Updated means that the member has changed its request or its Standing. In a strict mode the
+// member's indices may arrive some views later, and another Updated reports when the member has all
+// its indices. Indices that move only because other members join or leave are not reported.
 //
-// Stale reports that this member's own Share has become stale, and Alive that it has recovered. If the
-// member loses its indices instead, [Group.Shares] reports that.
+// Stale reports that this member's own Share has become stale, and Alive reports that the Share has
+// recovered. If the member loses its indices instead, [Group.Shares] reports that.
 //
-// A crash that is detected early is reported as Failed before the lease has expired. In a strict mode,
-// however, a crashed member keeps its indices until its lease expires, so it is first reported as Updated
-// with the Standing [NotReady].
+// A crash that is detected early is reported as Failed before the lease has expired. In a strict
+// mode, however, a crashed member keeps its indices until its lease expires, so the member is first
+// reported as Updated with the Standing [NotReady].
 //
-// [Group.Members] and [Group.Share] may show a change a moment after it is reported here, so build the list of members
-// from the changes if the two must agree.
+// [Group.Members] and [Group.Share] may show a change a moment after Changes has reported it. So if
+// your list of members must agree with the changes, build the list from the changes.
 //
 // A slow reader may miss a member that joined and left in between, but it never misses the final state. The
 // iteration ends with an error when ctx or the group ends.

@@ -17,9 +17,9 @@ import (
 // so node may be passive and needs only [fabric.RoleObserver]. Use it to send requests ([Group.Request]), to look up
 // owners ([Group.Partitions]) or to watch the members ([Group.Changes]).
 //
-// The result behaves like a passive member: its Share has the total and no index. Of cfg, only Group, Zone, OnChange and
-// Logger apply. A group that does not exist has no members until somebody joins it. The caller must call Leave, or close
-// the node.
+// The result behaves like a passive member: its Share has the total and no index. Of cfg, only
+// Group, Zone, OnChange and Logger apply. A group that does not exist appears as a group without
+// members, until somebody joins it. The caller must call Leave, or close the node.
 func Observe(ctx context.Context, node *fabric.Node, cfg Config) (_ *Group, err error) {
 	defer inside.Host(node).Outage.Begin(ctx, outage.NoEffect).Explain(&err)
 	ctx, cancel := inside.Host(node).Outage.UntilNodeEnds(ctx)

@@ -18,9 +18,9 @@ type Share struct {
 	// Workers is the number of indices that the member has, which may lag behind SetWorkers. It is 0 if and
 	// only if First is -1.
 	Workers int
-	// Total is the number of indices in the group. After the member has left or lost its indices, it counts
-	// those of the other members in the last view. So it can be 0 when First is -1: check First before you
-	// compute hash % Total.
+	// Total is the number of indices in the group. After the member has left or lost its indices,
+	// Total counts the indices of the other members in the last view. So Total can be 0 when First
+	// is -1: check First before you compute hash % Total.
 	Total int
 	// Epoch is the number of the view. It is the same at every member that acts on this view.
 	Epoch uint64

@@ -13,9 +13,10 @@ import (
 )
 
 // RetryKey ends the wait of a key whose message has failed or is postponed, so that its next
-// attempt starts at once. If the key's handler is running, no wait follows that attempt. So after
-// you have removed a cause, the handler cannot miss that. RetryKey does nothing if the key has no
-// unhandled message, and never redelivers a skipped one.
+// attempt starts at once. If the key's handler is running and then fails or postpones, the next
+// attempt starts at once too. So if you remove the cause of a failure and then call RetryKey, the
+// handler cannot miss the change. RetryKey does nothing if the key has no unhandled message, and
+// never redelivers a skipped message.
 //
 // RetryKey returns when the key's owner has the request. Its arguments and errors are otherwise
 // those of [SkipMessage]. A group can have 100 outstanding requests.

@@ -32,8 +32,9 @@ var (
 	// handler that delegates to another process returns it, wrapped or not, if that process has crashed.
 	// This counts as a crash, so the message is skipped only if it ran alone.
 	ErrCrashed = errors.New("consume: the process crashed while it handled the message")
-	// ErrPermanent is for a handler to wrap in its error if the message can never succeed, as when it cannot be parsed.
-	// The message is skipped at once, as if it had used up Config.Attempts, and even if that is 0.
+	// ErrPermanent is for a handler to wrap in its error if the message can never succeed, as when
+	// it cannot be parsed. The message is skipped at once, as if it had used up Config.Attempts,
+	// even if Attempts is 0.
 	ErrPermanent = errors.New("consume: permanent failure")
 	// ErrNotBegun is for a handler to wrap in its error if it could not begin to handle the message because of a
 	// fault of this host, such as a missing program. The message is retried after a backoff, and uses up no attempt.

@@ -16,17 +16,22 @@ import (
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
 
-// Delete removes an election or a job that is no longer used, with its runs, its checkpoints and the values of
-// [Term.Put]. It disappears from [List] and from package status at once. If the name is used again, it starts empty, so a
-// job may run again in the same period. Its fencing tokens are still higher than all earlier ones.
+// Delete removes an election or a job that is no longer used, with its runs, its checkpoints and
+// the values of [Term.Put]. The election disappears from [List] and from package status at once. If
+// the name is used again, the election starts empty, so a job may run again in the same period. Its
+// fencing tokens are still higher than all earlier ones.
 //
-// Delete returns the errors of [Election.CheckDelete]. It takes the claim like any candidate, so it cannot remove values
-// that a leader is using. If the last leader crashed and no member has noticed, Delete first waits out that leader's
-// lease, which is [JobLease] for most jobs. For a follower of the schedule that crashed unnoticed,
-// it waits up to 9 s, or half of the time to its deadline, because a running one looks the same
-// just after an outage. Consecutive calls on one node share that wait among processes with equal
-// leases. So a short deadline of one call also shortens the wait of the others, and a process that
-// loses its lease during the series gets no wait of its own, and can lose its job.
+// Delete returns the errors of [Election.CheckDelete]. Delete takes the claim like any candidate,
+// so it cannot remove values that a leader is using. If the last leader crashed and no member has
+// noticed, Delete first waits until that leader's lease has expired. For most jobs, that lease is
+// [JobLease], two minutes.
+//
+// If a process that follows the job's schedule has crashed unnoticed, Delete waits up to 9 s for
+// that process to renew its lease, because just after an outage a running process looks crashed
+// too. The wait takes at most half of the time to the deadline of ctx. Consecutive calls of Delete
+// on one node wait only once for all processes whose leases have the same length. So a short
+// deadline of one call also shortens the wait of the other calls. And a process that loses its
+// lease during a series of calls gets no wait of its own, so its job can be deleted.
 //
 // Stop the candidates first. Between two terms, as after an outage, an election has no leader for a
 // moment, and Delete then succeeds.

@@ -101,11 +101,12 @@ func (e *Election) Campaign(ctx context.Context) (_ *Term, err error) {
 // lease has not expired yet. If the last leader has handed over to a process that does not lead yet, Try
 // gives that process a second to take over.
 //
-// Give Try a ctx that lasts longer than a lease. If the last leader did not resign and no member has
-// recorded its crash recently, Try has to watch it for a whole lease to make sure that it is gone.
+// Give Try a ctx that lasts longer than a lease. If the last leader did not resign and no member
+// has recorded its crash recently, Try has to watch that leader for a whole lease to make sure that
+// the leader is gone.
 //
-// For a tool that people start by hand, join with [fabric.Config].Guest, so that killing it leaves no
-// warning about a failed member.
+// For a tool that people start by hand, join with [fabric.Config].Guest, so that killing the tool
+// leaves no warning about a failed member.
 func (e *Election) Try(ctx context.Context) (_ *Term, err error) {
 	defer e.host.Outage.Begin(ctx, outage.NoEffect).Explain(&err)
 
@@ -155,24 +156,25 @@ func (e *Election) acquire(ctx context.Context, p lease.Policy) (*Term, error) {
 	return t, nil
 }
 
-// Lead campaigns, and calls f whenever this node leads. The context of f is canceled when the term ends or
-// ctx is done. f must return then, because the claim is released only after f has returned. It may finish
-// what it has begun under [fabric.Held], which ends when the claim cannot be kept any longer. f must not call
-// the node's Leave, which waits for f.
+// Lead campaigns, and calls f whenever this node leads. The context of f is canceled when the term
+// ends or ctx is done. f must return then, because the claim is released only after f has returned.
+// f may finish what it has begun under [fabric.Held], which ends when the claim cannot be kept any
+// longer. f must not call the node's Leave, which waits for f.
 //
-// If f returns while the term holds or is suspended (Config.HoldOnSuspend), or if f has ended the term
-// itself, Lead resigns and returns f's error. If the term was lost or another process requested it, Lead
-// waits for f, logs its error, and campaigns again. An error that f returns before its context is canceled
-// is logged and stored as the term's failure: see [Term.Fail]. This node is no longer a candidate
-// once Lead has returned. With Config.Restart, no result of f ends Lead: it campaigns again after a
-// backoff.
+// If f returns while the term holds or is suspended (Config.HoldOnSuspend), or if f has ended the
+// term itself, Lead resigns and returns f's error. If the term was lost or another process asked
+// for a handover, Lead waits for f, logs f's error, and campaigns again. An error that f returns
+// before its context is canceled is logged and stored as the term's failure: see [Term.Fail]. This
+// node is no longer a candidate once Lead has returned. With Config.Restart, no result of f ends
+// Lead: it campaigns again after a backoff.
 //
 // If f fails during a suspension, Lead first waits up to a lease to learn whether the term was
-// lost, because a later leader may be the cause.
+// lost, because a later leader may have caused the failure.
 //
-// If ctx is done first, Lead returns its cause. If the node is closed, Lead returns the reason. It waits up to a
-// lease for the release, even after ctx has ended, unless NATS is unreachable then. If it stops waiting, the
-// node releases the claim in the background.
+// If ctx is done first, Lead returns the cause of ctx. If the node is closed, Lead returns the
+// reason. Before it returns, Lead waits up to a lease for the release of the claim, even after ctx
+// has ended, unless NATS is unreachable then. If Lead stops waiting, the node releases the claim in
+// the background.
 func (e *Election) Lead(ctx context.Context, f func(context.Context, *Term) error) error {
 	reported := func(ctx context.Context, t *Term) error {
 		err := f(ctx, t)

@@ -8,9 +8,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/coordination/lease"
 )
 
-// JobLease is the recommended lease for the node of a job, together with fabric.Config.Guest. The last
-// renewal may be three eighths of a lease old when an outage begins, so a job needs this lease to survive
-// an outage of a minute.
+// JobLease is the recommended lease for the node of a job, together with fabric.Config.Guest. The
+// last renewal may be 45 s old, 3/8 of the lease, when an outage begins. So a job needs these two
+// minutes to survive an outage of a minute.
 const JobLease = 2 * time.Minute
 
 // awaitGuestExpiry waits until no guest can still hold a term from before the bucket was reopened. A bucket

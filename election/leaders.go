@@ -14,8 +14,9 @@ import (
 	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
-// Leader reads the current leader. If there is none, the error wraps [ErrNoLeader]. A leader that has just
-// crashed is reported until its lease expires, but a term that this node knows it has lost is not.
+// Leader reads the current leader. If there is none, the error wraps [ErrNoLeader]. A leader that
+// has just crashed is reported until its lease expires. But if this node knows that it has lost its
+// own term, Leader does not report that term.
 func (e *Election) Leader(ctx context.Context) (_ Leader, err error) {
 	defer e.host.Outage.Begin(ctx, outage.NoEffect).Explain(&err)
 
@@ -29,10 +30,10 @@ func (e *Election) Leader(ctx context.Context) (_ Leader, err error) {
 	return leaderOf(h), nil
 }
 
-// Leaders yields the current leader, and then each change: a new leader, no leader (PID is empty, and
-// Successor may name the next one), or a leader that becomes suspected or stops being so. Terms are yielded
-// in order. A slow reader may miss leaders in between, but never the latest. When ctx is done or the node
-// is closed, the iteration ends with an error.
+// Leaders yields the current leader, and then each change: a new leader, no leader (PID is empty,
+// and Successor may name the next one), or a leader that becomes suspected or is no longer
+// suspected. Terms are yielded in order. A slow reader may miss leaders in between, but never the
+// latest. When ctx is done or the node is closed, the iteration ends with an error.
 func (e *Election) Leaders(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
 		observing, cancel := e.host.Outage.UntilNodeEnds(ctx)

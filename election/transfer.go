@@ -27,13 +27,13 @@ const (
 // the first candidate in the queue takes over. Stop the leader's work before calling it. If the term is
 // suspended, Transfer first waits until it has resumed.
 //
-// If the process is not a candidate, the term continues and the error wraps [ErrNoCandidate]. If it does
-// not take over within a second and another process does, the error wraps [ErrNotTaken]. If ctx is done
-// first, Valid tells whether the term has ended; a handover that has started continues. As with Resign, ctx
-// may be the term's own context.
+// If the named process is not a candidate, the term continues and the error wraps [ErrNoCandidate].
+// If the named process does not take over within a second and another process does, the error wraps
+// [ErrNotTaken]. If ctx is done first, Valid tells whether the term has ended; a handover that has
+// started continues. As with Resign, ctx may be the term's own context.
 //
-// A guest that has crashed while it waited still counts as a candidate, so a transfer to it ends
-// the term.
+// A guest that has crashed while it waited still counts as a candidate, so a transfer to that guest
+// ends the term.
 func (t *Term) Transfer(ctx context.Context, to fabric.PID) (_ Leader, err error) {
 	defer t.e.host.Outage.Begin(ctx, outage.PossibleEffect).Explain(&err)
 
@@ -130,10 +130,11 @@ func (e *Election) awaitNextLeader(ctx context.Context, token uint64) (Leader, e
 // [ErrHandOver], and its work stops before the next term begins. If ctx is done after the leader has
 // accepted the request, the handover continues.
 //
-// The node needs at least [fabric.RoleCandidate], and may be passive. With a lower role, the error wraps
-// [fabric.ErrNotCandidate]. If the process is not a candidate, or there is no candidate, the term continues
-// and the error wraps [ErrNoCandidate]. If there is no leader, it wraps [ErrNoLeader]. If the process does
-// not take over within a second and another does, it wraps [ErrNotTaken].
+// The node needs at least [fabric.RoleCandidate], and may be passive. With a lower role, the error
+// wraps [fabric.ErrNotCandidate]. If the named process is not a candidate, or there is no
+// candidate, the term continues and the error wraps [ErrNoCandidate]. If there is no leader, the
+// error wraps [ErrNoLeader]. If the named process does not take over within a second and another
+// process does, the error wraps [ErrNotTaken].
 //
 // Inside the function of Lead, use [Term.Transfer] instead. AskTransfer would end the term and then wait
 // for that same function to return, so there would be no leader until ctx is done.
@@ -159,8 +160,8 @@ func (e *Election) AskTransfer(ctx context.Context, to fabric.PID) (_ Leader, er
 // leader. The leader's context is canceled with [ErrHandOver], and its work stops first. A leader that uses
 // Lead campaigns again after a second. If there is no leader, the error wraps [ErrNoLeader].
 //
-// It needs the same role as [Election.AskTransfer]. Inside the function of Lead, use [Term.Resign] instead,
-// for the reason given there.
+// AskResign needs the same role as [Election.AskTransfer]. Inside the function of Lead, use
+// [Term.Resign] instead, because AskResign would wait for that same function to return.
 func (e *Election) AskResign(ctx context.Context) (_ Leader, err error) {
 	defer e.host.Outage.Begin(ctx, outage.EffectIfSent).Explain(&err)
 

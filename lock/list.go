@@ -68,8 +68,8 @@ func Inspect(ctx context.Context, node *fabric.Node, name string) (_ Info, err e
 	return infoOf(info, math.MaxInt), nil
 }
 
-// List describes at most limit of the locks that are in use. It reads at least 1,000 locks, or limit
-// if that is higher. The node may be passive and have any role.
+// List describes at most limit of the locks that are in use. List reads at least 1,000 locks, or as
+// many as limit says if limit is higher. The node may be passive and have any role.
 func List(ctx context.Context, node *fabric.Node, limit int) (_ Summary, err error) {
 	defer inside.Host(node).Outage.Begin(ctx, outage.NoEffect).Explain(&err)
 

@@ -13,12 +13,12 @@ var (
 	ErrNotFound = errors.New("values: no such key")
 	// ErrConflict means that the key does not have the expected revision. Read it again.
 	ErrConflict = errors.New("values: the key has another revision")
-	// ErrFenced means that the token of [Set.Fenced] may not use the key. Stop the work that it
-	// belongs to.
+	// ErrFenced means that the token of [Set.Fenced] may not use the key. Stop the work that the
+	// token belongs to.
 	ErrFenced = errors.New("values: fenced")
 	// ErrStale means that [Set.Cached] cannot know whether its result is current.
 	ErrStale = errors.New("values: the copy may be out of date; check the connection to NATS")
-	// ErrFull means that a write needs more room than values may take. It was not applied.
+	// ErrFull means that a write needs more room than values may take. The write was not applied.
 	ErrFull = errors.New("values: no room")
 )
 

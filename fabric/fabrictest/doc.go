@@ -16,11 +16,13 @@
 //		})
 //	}
 //
-// The nodes are ordinary [fabric.Node] values, so they work with the packages election, balance, lock and consume. Their
-// log goes to the test's output. If the test fails, so does the end of the server's log.
+// The nodes are ordinary [fabric.Node] values, so they work with the packages election, balance,
+// lock and consume. Their log goes to the test's output. If the test fails, the end of the server's
+// log goes there too.
 //
 // # Fake time
 //
-// A failover takes as long as a lease, which is 5 s by default. Under [FakeTime] it takes milliseconds, and a busy machine
-// cannot make a lease expire. Without FakeTime everything works in real time, and tests may run in parallel.
+// A failover takes as long as a lease, which is 5 s by default. Under [FakeTime] a failover takes
+// milliseconds, and a busy machine cannot make a lease expire. Without FakeTime everything works in
+// real time, and tests may run in parallel.
 package fabrictest

@@ -16,7 +16,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// Cluster is the name of every test fabric. Each has its own server, so they do not interfere.
+// Cluster is the name of every test fabric. Each test fabric has its own server, so the fabrics do
+// not interfere.
 const Cluster = "test"
 
 const (
@@ -33,7 +34,8 @@ const (
 // when a second test reuses the timers that nats.go and the server keep between tests.
 //
 // The rules of package synctest apply:
-//   - Create the [Fabric] and everything else inside test, with the t that test gets.
+//   - Create the [Fabric] and everything else inside the function test, with the t that this
+//     function gets.
 //   - All goroutines must exit when the test ends. Pass them t.Context(), and wait for them in t.Cleanup, because the clock
 //     stops after the last cleanup.
 //   - The clock stands still while a goroutine waits for a real network connection or for a mutex.
@@ -102,8 +104,9 @@ func (f *Fabric) Join(pid fabric.PID, configure ...func(*fabric.Config)) *fabric
 	return node
 }
 
-// Config returns the settings with which code that calls [fabric.Join] itself joins this fabric as pid. That code must
-// also leave before the test ends. Change any field except URL and Conn, and only append to NATS.
+// Config returns the settings for joining this fabric as pid. Use Config if the code under test
+// calls [fabric.Join] itself. That code must also leave before the test ends. Change any field
+// except URL and Conn, and only append to NATS.
 func (f *Fabric) Config(pid fabric.PID) fabric.Config {
 	cfg, _ := f.newProcess(pid)
 	return cfg

@@ -26,9 +26,10 @@ func (f *Fabric) Reconnect(pid fabric.PID) {
 // Crash ends the node pid as if its process had been killed. Its connections close, it releases nothing, and the other
 // nodes take over its work when they have detected the failure or its lease has expired.
 //
-// Goroutines cannot be killed, so Crash closes the node in the background instead: its contexts are canceled and its
-// callbacks run, but nothing that they send reaches the server. If the test has joined with [Fabric.Config], Crash only
-// closes the connections, and the test must stop that code itself.
+// Goroutines cannot be killed, so Crash closes the node in the background instead: its contexts are
+// canceled and its callbacks run, but nothing that the node sends reaches the server. If the test
+// has joined with [Fabric.Config], Crash only closes the connections, and the test itself must stop
+// the code that has joined.
 func (f *Fabric) Crash(pid fabric.PID) {
 	f.t.Helper()
 	f.withProcess("Crash", pid, func(p *process) {

@@ -42,9 +42,10 @@ func SendMsg[T any](ctx context.Context, n Sender, m *Message[T]) error {
 }
 
 // Call sends req to the process named to, and waits for the reply. It returns the errors of
-// [fabric.Node.RequestMsg], and [ErrEncode], [ErrUnknownType], [ErrUnknownCodec] and [ErrDecode]. If one of
-// these also wraps a [*fabric.RemoteError], it is about the request, and otherwise about the reply. For a
-// handler that returns no value, as with [Handle], Resp is struct{}.
+// [fabric.Node.RequestMsg], and [ErrEncode], [ErrUnknownType], [ErrUnknownCodec] and [ErrDecode].
+// If such an error also wraps a [*fabric.RemoteError], the error is about the request. Otherwise
+// the error is about the reply. For a handler that returns no value, as with [Handle], Resp is
+// struct{}.
 func Call[Req, Resp any](ctx context.Context, n Sender, to fabric.PID, req Req) (Resp, error) {
 	return CallMsg[Req, Resp](ctx, n, &Message[Req]{Message: &fabric.Message{To: to}, Value: req})
 }
@@ -64,7 +65,8 @@ type Anycaster interface {
 //
 //	node.Serve(ctx, service, 4, mux.Serve)
 //
-// The errors are those of [Call], with those of [fabric.Node.Anycast] in place of those of RequestMsg.
+// Anycast returns the same errors as [Call], except that the errors of [fabric.Node.Anycast]
+// replace the errors of RequestMsg.
 func Anycast[Req, Resp any](ctx context.Context, n Anycaster, service string, req Req) (Resp, error) {
 	return call[Req, Resp](ctx, &Message[Req]{Value: req}, func(ctx context.Context, m *fabric.Message) (*fabric.Message, error) {
 		return n.AnycastMsg(ctx, service, m)
