@@ -36,7 +36,9 @@ func (f *File) findRollups(ctx context.Context, s *Stream) (x rollupIndex, err e
 		progress.Report(ctx)
 		// A stream stores the rollups of its origins even while it does not allow rollups. So an
 		// old one may have removed nothing, and otherwise the copy lacks what it has removed.
-		if len(origins) > 0 && m.Time.Before(f.Time.Add(-maxClockSkew)) {
+		// The header of a sourced message outlasts the source in the stream's configuration.
+		mayBeFromOrigin := len(origins) > 0 || headerValue(m.Header, "Nats-Stream-Source") != ""
+		if mayBeFromOrigin && m.Time.Before(f.Time.Add(-maxClockSkew)) {
 			return ctx.Err()
 		}
 		switch strings.ToLower(headerValue(m.Header, "Nats-Rollup")) {
