@@ -5,6 +5,7 @@ import (
 	"encoding/json/jsontext"
 	"errors"
 	"math/big"
+	"net/url"
 	"strings"
 	"sync"
 	"testing"
@@ -116,6 +117,16 @@ func TestValueWithHarmlessHiddenFieldsIsSent(t *testing.T) {
 	checkSent(t, []big.Int{*big.NewInt(7)}, `[7]`)
 	checkSent(t, map[string]*big.Int{"a": big.NewInt(7)}, `{"a":7}`)
 	checkSent(t, map[string]struct{ *Amounts }{"a": {&Amounts{}}}, `{"a":{"Total":0}}`)
+}
+
+func TestURLIsRefusedOnlyWithALogin(t *testing.T) {
+	type page struct{ URL *url.URL }
+	var s recordingSender
+	if err := typed.Send(t.Context(), &s, "b", page{&url.URL{Scheme: "https", Host: "example.com"}}); err != nil {
+		t.Errorf("Send of a URL without a login = %v, want nil", err)
+	}
+
+	checkRefused(t, page{&url.URL{User: url.User("name")}}, "url.Userinfo would arrive empty")
 }
 
 func TestReplyThatWouldArriveEmptyIsRefused(t *testing.T) {
