@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/messaging/intake"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
@@ -524,6 +525,29 @@ func TestBroadcastFollowsSendsToVeryManyMembers(t *testing.T) {
 
 		for i, l := range logs {
 			wantIDs(t, string(pids[i]), l, 1, 2)
+		}
+	})
+}
+
+func TestCommandsUnderItsPIDCostASenderNoMessage(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, _, b := joinTwo(t, s)
+		handled := logHandled(t, b)
+		sendPattern(t, a, "s")
+		mustFlush(t, t.Context(), a)
+
+		for range intake.MaxLinks {
+			time.Sleep(time.Millisecond) // so that the member's link is the least recently used
+			command := join(t, s, "a", func(c *fabric.Config) { c.Passive = true })
+			sendPattern(t, command, "s")
+			natstest.Check(t, command.Leave(t.Context()))
+		}
+		sendPattern(t, a, "sq")
+		mustFlush(t, t.Context(), a)
+
+		if got, want := len(handled.list()), intake.MaxLinks+3; got != want {
+			t.Errorf("%d messages were handled, want %d", got, want)
 		}
 	})
 }

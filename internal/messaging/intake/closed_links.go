@@ -9,7 +9,7 @@ import (
 // closedLinks remembers closed links by name. A closed link must never be reopened, because its messages
 // would be accepted a second time. So each is remembered for at least wire.LinkIdleTimeout after the last
 // publish on it. Links are kept in two generations, and the older one is dropped as a whole, which avoids
-// scanning.
+// scanning. Parked links are kept here too, and may be reopened: see Links.park.
 type closedLinks struct {
 	young, old map[string]*Link
 	rotatedAt  time.Time
