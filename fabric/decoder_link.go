@@ -62,8 +62,8 @@ func (d *decoder) handleLinkedItem(m *nats.Msg, org *origin, l *intake.Link, a *
 		if a.HoldsWindow || a.Reserved {
 			msg.setLink(l, org)
 		}
-		if in.inbox.pause.withholds() && !it.Kind.AwaitsReply() && msg.To != Everyone {
-			d.withheld = append(d.withheld, withheldLink{link: l, seq: a.Withhold()})
+		if !it.Kind.AwaitsReply() && in.inbox.withholdsAckOf(msg) {
+			d.withhold(l, a)
 		}
 		if d.full() {
 			a.Pause()
@@ -73,6 +73,9 @@ func (d *decoder) handleLinkedItem(m *nats.Msg, org *origin, l *intake.Link, a *
 		in.outcomes.handleReply(org.from, wire.Tag{Kind: it.Kind, Type: it.Type, ID: it.ID, Secret: it.Secret}, it.Data)
 	case intake.TooLarge:
 		in.rejectTooLarge(org, it)
+		if it.Kind == wire.KindSend {
+			d.withhold(l, a)
+		}
 	case intake.Unwanted:
 		in.inbox.countRejected(1)
 		if d.order != nil {
@@ -81,6 +84,17 @@ func (d *decoder) handleLinkedItem(m *nats.Msg, org *origin, l *intake.Link, a *
 	default:
 		in.dropLinked(m, a.Result, a.Err)
 	}
+}
+
+// withhold keeps l from acknowledging the current item of a until the batch is delivered. The ack
+// then follows any rejection of the item, so that a sender's Flush cannot miss the rejection.
+func (d *decoder) withhold(l *intake.Link, a *intake.Arrival) {
+	seq := a.Withhold()
+	if last := len(d.withheld) - 1; last >= 0 && d.withheld[last].link == l {
+		d.withheld[last].seq = seq
+		return
+	}
+	d.withheld = append(d.withheld, withheldLink{link: l, seq: seq})
 }
 
 // fillLinked fills m, which must be zero, from an item that arrived on a link.

@@ -529,6 +529,56 @@ func TestBroadcastFollowsSendsToVeryManyMembers(t *testing.T) {
 	})
 }
 
+func TestRejectionPrecedesConfirmation(t *testing.T) {
+	tests := []struct {
+		name  string
+		inbox fabric.Inbox
+		mode  fabric.Mode
+		want  error
+	}{
+		{"a full inbox", fabric.Inbox{Messages: 1, OnFull: fabric.Reject}, fabric.Standard, fabric.ErrInboxFull},
+		{"a full inbox in mode Reliable", fabric.Inbox{Messages: 1, OnFull: fabric.Reject}, fabric.Reliable, fabric.ErrInboxFull},
+		{"a message above the inbox's size", fabric.Inbox{Bytes: 1000}, fabric.Standard, fabric.ErrTooLarge},
+	}
+	for _, test := range tests {
+		natstest.RunBubble(t, test.name, func(t *testing.T, s *natstest.Server) {
+			natstest.Medium(t)
+			a := join(t, s, "a", new(idLog).collectReports)
+			join(t, s, "b", func(c *fabric.Config) { c.Inbox = test.inbox })
+			await(t, a, "a", "b")
+			mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: fabric.Fast}) // the one that fits
+
+			// Different goroutines publish rejections and confirmations, so one round proves little.
+			for i := range 1000 {
+				mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: test.mode, Data: make([]byte, 2000)})
+				if err := a.Flush(t.Context()); !errors.Is(err, test.want) {
+					t.Fatalf("round %d: Flush = %v, want %v", i, err, test.want)
+				}
+			}
+		})
+	}
+}
+
+func TestDroppingInboxWithoutHandlerDelaysNoSender(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a, _, b := joinTwo(t, s, func(c *fabric.Config) { c.Inbox = fabric.Inbox{Messages: 1, OnFull: fabric.DropOldest} })
+		ignore := func(context.Context, *fabric.Message) ([]byte, error) { return nil, nil }
+		_ = b.Handle(within(t, time.Second), 1, ignore) // it ends with its context
+
+		const count = 100
+		for range count {
+			mustSend(t, t.Context(), a, "b", make([]byte, 64<<10))
+		}
+		mustFlush(t, t.Context(), a)
+
+		synctest.Wait()
+		handled := logHandled(t, b)
+		synctest.Wait()
+		wantIDs(t, "handled", handled, count)
+	})
+}
+
 func TestCommandsUnderItsPIDCostASenderNoMessage(t *testing.T) {
 	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
