@@ -77,3 +77,25 @@ func TestNewMemberReplacesNobodyBeforeItsWorkIsKnown(t *testing.T) {
 		wantCodes(c, "before its first renewal", status.CodeMemberFailed)
 	})
 }
+
+// A batch that is started again after a crash finishes and leaves, and so does a pod in a deploy.
+func TestReplacementCountsAfterItHasLeft(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		c := newTestFabric(t, s)
+		c.start("first", noRole)
+		c.start("crashed", serverOf("resize"))
+		c.kill("crashed")
+		time.Sleep(2 * fabric.DefaultLease)
+
+		c.start("unrelated", serverOf("search"))
+		c.leave("unrelated")
+		time.Sleep(time.Second)
+		wantCodes(c, "after an unrelated member has left", status.CodeMemberFailed)
+
+		c.start("successor", serverOf("resize"))
+		c.leave("successor")
+		time.Sleep(time.Second)
+		wantCodes(c, "after the successor has left")
+	})
+}

@@ -37,6 +37,14 @@ func (s *Session) writeLeft(ctx context.Context, inc uint64) error {
 		Host: s.cfg.Host, Since: time.Now().UTC(), Failure: s.failures.leaveFailure(), Proc: s.processID, Nonce: nuid.Next(),
 		Removed: IsRemoval(s.cfg.Meta),
 	}
+
+	// Like its session, the record states no work for a process that has never renewed its lease.
+	s.mu.Lock()
+	if s.sentRenewals > 0 && !s.cfg.Guest {
+		r.Work = s.workDigest.String()
+	}
+	s.mu.Unlock()
+
 	return s.writeRelease(ctx, r.Key, inc, encode(r), leftPIDTTL)
 }
 

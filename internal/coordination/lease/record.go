@@ -48,7 +48,7 @@ type PIDRecord struct {
 	// server's. Package status uses them to find the member that replaced it.
 	Joined  time.Time `json:"joined,omitzero"`
 	Renewed time.Time `json:"renewed,omitzero"`
-	// Work repeats that of a dead incarnation's session, which expires sooner than this record.
+	// Work repeats that of an ended incarnation's session, which expires sooner than this record.
 	Work string `json:"work,omitempty"`
 	// Removed is set if the process that has left only removed a failed member: see [RemovalMeta].
 	Removed bool `json:"removed,omitempty"`
