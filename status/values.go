@@ -22,8 +22,8 @@ const valuesWarningPercent = 80
 // values. Its numbers are 0 if there is no set.
 type Values struct {
 	Sets []ValueSet `json:"sets"` // those that have a key, in the order of their names
-	// Uncounted says that the time has not sufficed to count the keys, so Sets is empty. The size
-	// of the bucket is known nevertheless.
+	// Uncounted says that the time has not sufficed to count the keys. Sets is then the last count
+	// of the same watch or node, or empty if there is none. The size of the bucket is current.
 	Uncounted bool `json:"uncounted,omitempty"`
 	// MaxKeys is how many keys each set can have.
 	MaxKeys int `json:"max_keys,omitempty"`
@@ -66,6 +66,9 @@ func (r *reader) readValueSets(ctx context.Context) (Values, error) {
 
 	v := Values{Sets: []ValueSet{}}
 	sets, countErr := r.records.valueSets.Sets(countCtx)
+	if countErr == nil {
+		r.records.lastValueSets.Store(&sets)
+	}
 	if len(sets) == 0 && countErr == nil {
 		return v, nil
 	}
@@ -73,14 +76,19 @@ func (r *reader) readValueSets(ctx context.Context) (Values, error) {
 	if timedOut {
 		countErr = nil
 	}
+
+	// A count starts afresh after each reconnect, which must not end the warning about a full set.
+	if last := r.records.lastValueSets.Load(); timedOut && last != nil {
+		sets = *last
+	}
 	for _, set := range sets {
 		v.Sets = append(v.Sets, ValueSet{Name: set.Name, Keys: set.Keys, Bytes: set.Bytes})
 	}
 	v.MaxKeys = valuerecord.MaxKeys
 
 	use, err := r.records.valueStore.Usage(ctx, bucketkey.AllSharedValues)
+	v.Uncounted = timedOut && (len(sets) > 0 || use.Keys > 0)
 	if err == nil && use.Keys > 0 {
-		v.Uncounted = timedOut
 		v.BucketBytes = use.Bytes
 		v.MaxBucketBytes = valuerecord.LimitsOf(use.Capacity).Grow
 	}

@@ -137,6 +137,43 @@ func TestSlowCountOfValuesIsNoFailure(t *testing.T) {
 	})
 }
 
+// The dashboard and the metrics read again and again, and must not lose their sets and warnings
+// whenever a count is slow.
+func TestSlowCountOfValuesKeepsTheLastCount(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		node, far := join(t, s.Link(), "a"), s.Link()
+		flags := natstest.Must(values.New(node, values.Config{Name: "flags"}))(t)
+		natstest.Must(flags.Put(t.Context(), "k", []byte("on")))(t)
+		cfg := status.Config{Node: join(t, far, "observer", passive), Only: status.Scope{Part: status.PartValues}}
+		read := func() status.Values {
+			return natstest.Must(status.Read(natstest.Within(t, 4*time.Second), cfg))(t).Values
+		}
+		first := read()
+
+		// Records without a label take a request each.
+		bucket := inside.Host(node).Session.Bucket()
+		for i := range 400 {
+			natstest.Must(bucket.Put(t.Context(), kv.Write{Key: bucketkey.SharedValue("rules", fmt.Sprint(i)), Value: []byte("{}")}))(t)
+		}
+		natstest.Must(flags.Put(t.Context(), "k2", nil))(t)
+		far.Delay(100 * time.Millisecond)
+
+		got := read()
+		if !got.Uncounted {
+			t.Fatalf("the values are %+v, want them uncounted", got)
+		}
+		if len(got.Sets) != 1 || got.Sets[0] != first.Sets[0] {
+			t.Errorf("the sets are %+v, want those of the last count, %+v", got.Sets, first.Sets)
+		}
+
+		far.Delay(0)
+		if got := read(); got.Uncounted || got.Sets[0].Keys != 2 {
+			t.Errorf("after the count, the values are %+v, want the 2 keys of flags", got)
+		}
+	})
+}
+
 // Each write of the bucket changes its size, which is no change that a watcher waits for.
 func TestWatchIgnoresTheSizeOfTheBucket(t *testing.T) {
 	natstest.Medium(t)

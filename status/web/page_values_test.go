@@ -9,11 +9,15 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
+	"github.com/natsfabric/natsfabric/internal/kv"
 	"github.com/natsfabric/natsfabric/internal/natstest"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 	"github.com/natsfabric/natsfabric/status/web"
 	"github.com/natsfabric/natsfabric/values"
 )
@@ -57,6 +61,7 @@ func TestPageShowsAFullSetAsAProblem(t *testing.T) {
 	b.pictures("values")
 
 	b.search("docu")
+	b.hasChildren("sets", 1)
 	b.becomes("'^' + document.getElementById('sets').textContent", "^documents")
 	b.lacks("Nothing matches", "4,096 of 4,096", "secret")
 	for _, path := range []string{"status.json", "status.txt"} {
@@ -64,5 +69,30 @@ func TestPageShowsAFullSetAsAProblem(t *testing.T) {
 			t.Errorf("%s is %q, want the sets without keys or values", path, text)
 		}
 	}
+	b.checkConsole()
+}
+
+func TestPageSaysThatValuesAreStillBeingCounted(t *testing.T) {
+	natstest.Slow(t)
+	c := newTestFabric(t, web.Config{})
+	node := natstest.Must(fabric.Join(t.Context(), fabric.Config{Cluster: "shop", PID: "a", Conn: c.s.Connect(), Lease: waitTimeout}))(t)
+	t.Cleanup(func() { node.Leave(context.WithoutCancel(t.Context())) })
+	b := open(t, c.url)
+	b.until("#headline", "All is well")
+
+	// Records without a label take a request each, so their count lasts for several snapshots.
+	c.link.Delay(100 * time.Millisecond)
+	bucket := inside.Host(node).Session.Bucket()
+	for i := range 3000 {
+		natstest.Must(bucket.Put(t.Context(), kv.Write{Key: bucketkey.SharedValue("rules", fmt.Sprint(i)), Value: []byte("{}")}))(t)
+	}
+	b.until("section:not([hidden]) #sets", "The keys are still being counted")
+	b.until("#value-totals", "of their room used")
+	b.lacks("0 sets")
+
+	// The search does not deny that a set exists.
+	b.search("rules")
+	b.hasChildren("rows", 0)
+	b.lacks("Nothing matches")
 	b.checkConsole()
 }

@@ -150,15 +150,20 @@ function renderLocks(f) {
 
 // renderValues lists the sets of shared values. If the list has to be cut off, the sets come first that are closest to a limit.
 function renderValues(f) {
-  const { sets, max_keys: maxKeys, bucket_bytes: used, max_bucket_bytes: room } = f.values
+  const { sets, uncounted, max_keys: maxKeys, bucket_bytes: used, max_bucket_bytes: room } = f.values
   const fill = set => Math.max(set.keys / maxKeys, room ? set.bytes / room : 0)
   const listed = shortList(sets, { noun: 'sets', limit: maxListedSets, textsOf: set => [set.name], priority: set => sets.length > maxListedSets ? fill(set) : 0 })
   const isFilling = set => f.problems.some(p => p.code === 'values_filling' && [p.set, ...p.also ?? []].includes(set.name))
-  renderTable('sets', tableRows(listed, set => keyed(el('tr', '',
+  const rows = tableRows(listed, set => keyed(el('tr', '',
     td('', set.name),
     td(isFilling(set) ? 'num full' : 'num', `${formatNumber(set.keys)} of ${formatNumber(maxKeys)}`),
-    td('num', formatNumber(set.bytes))), set.name)))
-  $('value-totals').textContent = plural(sets.length, 'set') + (room ? `, ${Math.min(100, Math.floor(100 * used / room))}\u202f% of their room used` : '')
+    td('num', formatNumber(set.bytes))), set.name))
+  if (uncounted) rows.push(noteRow('uncounted sets', 'The keys are still being counted, so sets may be missing or out of date'))
+  renderTable('sets', rows)
+
+  const totals = uncounted ? [] : [plural(sets.length, 'set')]
+  if (room) totals.push(`${Math.min(100, Math.floor(100 * used / room))}\u202f% of their room used`)
+  $('value-totals').textContent = totals.join(', ')
 }
 
 const metaText = m => Object.entries(m.meta ?? {}).map(([key, value]) => `${key}=${value}`).join(' ')
