@@ -15,7 +15,7 @@ type Sender interface {
 // Send sends v to the process named to, in the node's default mode. It returns the errors of
 // [fabric.Node.SendMsg], and [ErrEncode].
 func Send[T any](ctx context.Context, n Sender, to fabric.PID, v T) error {
-	return SendMsg(ctx, n, &Message[T]{Message: &fabric.Message{To: to}, Value: v})
+	return send(ctx, n, &fabric.Message{To: to}, nil, v)
 }
 
 // Broadcast sends v to all members but this one.
@@ -25,14 +25,18 @@ func Broadcast[T any](ctx context.Context, n Sender, v T) error {
 
 // Publish sends v to all nodes that have joined a topic, except this node, as [fabric.Node.Publish] does.
 func Publish[T any](ctx context.Context, n Sender, topic string, v T) error {
-	return SendMsg(ctx, n, &Message[T]{Message: &fabric.Message{Topic: topic}, Value: v})
+	return send(ctx, n, &fabric.Message{Topic: topic}, nil, v)
 }
 
 // SendMsg is like [Send], with all fields that a message can have. If To is [fabric.Everyone], it is a
 // [Broadcast]. It does not change m.
 func SendMsg[T any](ctx context.Context, n Sender, m *Message[T]) error {
-	out, err := m.encodeMessage()
-	if err != nil {
+	return send(ctx, n, m.copyFields(), m.Codec, m.Value)
+}
+
+// send encodes v into out, and sends out. A nil codec stands for the default.
+func send[T any](ctx context.Context, n Sender, out *fabric.Message, c Codec, v T) error {
+	if err := encodeInto(out, c, v); err != nil {
 		return err
 	}
 	if err := n.SendMsg(ctx, out); err != nil {
@@ -47,12 +51,12 @@ func SendMsg[T any](ctx context.Context, n Sender, m *Message[T]) error {
 // the error is about the reply. For a handler that returns no value, as with [Handle], Resp is
 // struct{}.
 func Call[Req, Resp any](ctx context.Context, n Sender, to fabric.PID, req Req) (Resp, error) {
-	return CallMsg[Req, Resp](ctx, n, &Message[Req]{Message: &fabric.Message{To: to}, Value: req})
+	return call[Req, Resp](ctx, &fabric.Message{To: to}, nil, req, n.RequestMsg)
 }
 
 // CallMsg is like [Call], with all fields that a message can have. It does not change m.
 func CallMsg[Req, Resp any](ctx context.Context, n Sender, m *Message[Req]) (Resp, error) {
-	return call[Req, Resp](ctx, m, n.RequestMsg)
+	return call[Req, Resp](ctx, m.copyFields(), m.Codec, m.Value, n.RequestMsg)
 }
 
 // An Anycaster sends a request to one of the nodes that serve a service. A [*fabric.Node] is one.
@@ -68,39 +72,45 @@ type Anycaster interface {
 // Anycast returns the same errors as [Call], except that the errors of [fabric.Node.Anycast]
 // replace the errors of RequestMsg.
 func Anycast[Req, Resp any](ctx context.Context, n Anycaster, service string, req Req) (Resp, error) {
-	return call[Req, Resp](ctx, &Message[Req]{Value: req}, func(ctx context.Context, m *fabric.Message) (*fabric.Message, error) {
+	return call[Req, Resp](ctx, &fabric.Message{}, nil, req, func(ctx context.Context, m *fabric.Message) (*fabric.Message, error) {
 		return n.AnycastMsg(ctx, service, m)
 	})
 }
 
-func call[Req, Resp any](ctx context.Context, m *Message[Req], ask func(context.Context, *fabric.Message) (*fabric.Message, error)) (Resp, error) {
+// An askFunc sends a request, and waits for the reply.
+type askFunc func(context.Context, *fabric.Message) (*fabric.Message, error)
+
+// call encodes req into out, passes out to ask, and decodes the reply.
+func call[Req, Resp any](ctx context.Context, out *fabric.Message, c Codec, req Req, ask askFunc) (Resp, error) {
 	var zero Resp
-	out, err := m.encodeMessage()
-	if err != nil {
+	if err := encodeInto(out, c, req); err != nil {
 		return zero, err
 	}
 	answer, err := ask(ctx, out)
 	if err != nil {
 		return zero, restoreSentinel(err, nameOf[Req]())
 	}
-	v, err := Decode[Resp](answer, m.Codec)
+	v, err := Decode[Resp](answer, c)
 	if err != nil {
 		return zero, asLocalError(err, "answer of "+string(answer.From))
 	}
 	return v, nil
 }
 
-// encodeMessage returns the message with its value encoded.
-func (m *Message[T]) encodeMessage() (*fabric.Message, error) {
-	out := &fabric.Message{}
-	if m.Message != nil {
-		*out = *m.Message
+// copyFields returns a copy of the fields besides the value, which the caller may change.
+func (m *Message[T]) copyFields() *fabric.Message {
+	if m.Message == nil {
+		return &fabric.Message{}
 	}
-	var err error
-	if out.Type, out.Data, err = encode(m.Codec, true, m.Value); err != nil {
-		return nil, asLocalError(err, nameOf[T]())
+	return new(*m.Message)
+}
+
+// encodeInto sets the Type and Data of out.
+func encodeInto[T any](out *fabric.Message, c Codec, v T) (err error) {
+	if out.Type, out.Data, err = encode(c, true, v); err != nil {
+		return asLocalError(err, nameOf[T]())
 	}
-	return out, nil
+	return nil
 }
 
 func nameOf[T any]() string {
