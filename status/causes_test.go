@@ -185,7 +185,7 @@ func TestHistoryDatesAnUnobservedCrash(t *testing.T) {
 		c.kill("a")
 		check := func(when string) {
 			t.Helper()
-			if story := c.formatEvents(killed); !matches(`^[3-5] a failed: its lease expired; it held crawl 0-1\n[3-5] billing has no leader: a failed`, story) {
+			if story := c.formatEvents(killed); !matches(`^[3-5] a failed: its lease expired; it held indices 0-1 of group crawl\n[3-5] billing has no leader: a failed`, story) {
 				t.Errorf("%s, the history is\n%s", when, story)
 			}
 			if before, after := leaders(c.at(killed)), c.at(killed.Add(6*time.Second)); before != "a" || leaders(after) != "" || !strings.HasPrefix(formatProblems(after), "a failed") {

@@ -114,20 +114,31 @@ func (b *historyBuilder) emitDeparture(pid string, inc uint64, g leaseGap, reaso
 // holdingsText returns a clause that lists what an incarnation holds in its groups, or "".
 func (b *historyBuilder) holdingsText(inc uint64) string {
 	var parts []string
-	for name, g := range b.groups {
+	for _, name := range slices.Sorted(maps.Keys(b.groups)) {
+		g := b.groups[name]
 		for _, h := range activeHolders(g) {
-			if h.Incarnation == inc && (g.Partitions || len(h.Indices) > 20) {
-				parts = append(parts, fmt.Sprintf("%d of %s", h.Count, name))
-			} else if h.Incarnation == inc {
-				parts = append(parts, name+" "+h.Indices)
+			if h.Incarnation == inc {
+				parts = append(parts, shareText(g, h)+" of group "+name)
 			}
 		}
 	}
-	slices.Sort(parts)
 	if len(parts) == 0 {
 		return ""
 	}
 	return "; it held " + strings.Join(parts, ", ")
+}
+
+// shareText describes what h holds in g, such as "2 partitions" or "indices 0-1".
+func shareText(g Group, h Holder) string {
+	switch {
+	case g.Partitions:
+		return plural(h.Count, "partition", "partitions")
+	case len(h.Indices) > 20:
+		return plural(h.Count, "index", "indices")
+	case h.Count == 1:
+		return "index " + h.Indices
+	}
+	return "indices " + h.Indices
 }
 
 // backdateDeparture moves a departure and the ends of its terms to an earlier time. A view shows only when

@@ -89,3 +89,25 @@ func TestRemovalIsNoRestart(t *testing.T) {
 		t.Errorf("the history is %q, want %q", got, want)
 	}
 }
+
+func TestHoldingsTextSaysWhatWasHeld(t *testing.T) {
+	for _, tt := range []struct {
+		partitions bool
+		indices    string
+		count      int
+		want       string
+	}{
+		{partitions: true, indices: "4", count: 1, want: "1 partition"},
+		{partitions: true, indices: "4,9", count: 2, want: "2 partitions"},
+		{indices: "4", count: 1, want: "index 4"},
+		{indices: "4-5", count: 2, want: "indices 4-5"},
+		{indices: "10,12,14,16,18,20,22,24", count: 8, want: "8 indices"},
+	} {
+		holder := Holder{Incarnation: 7, Indices: tt.indices, Count: tt.count}
+		b := historyBuilder{groups: map[string]Group{"sites": {Partitions: tt.partitions, Members: []Holder{holder}}}}
+
+		if got, want := b.holdingsText(7), "; it held "+tt.want+" of group sites"; got != want {
+			t.Errorf("holdingsText of %+v = %q, want %q", holder, got, want)
+		}
+	}
+}
