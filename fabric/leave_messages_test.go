@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -357,6 +358,45 @@ func TestLeaveWaitsForItsOwnAcknowledgements(t *testing.T) {
 			time.Sleep(time.Millisecond)
 			if got := len(handled.get()); got != 3-row.want {
 				t.Errorf("%d messages were handled, want %d", got, 3-row.want)
+			}
+		})
+	}
+}
+
+func TestLeaveAdvisesALongerWaitOnlyIfItsTimeRanOut(t *testing.T) {
+	for name, row := range map[string]struct {
+		crashed    bool // otherwise the receiver is connected, but does not respond
+		wantAdvice string
+		wrong      string
+	}{
+		"the receiver has crashed": {crashed: true, wantAdvice: "have crashed", wrong: "FinishTimeout"},
+		"the receiver is paused":   {wantAdvice: "raise FinishTimeout", wrong: "handlers"},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			senderLink, receiverLink := s.Link(), s.Link()
+			a := join(t, s, "a", func(c *fabric.Config) {
+				c.NATS = senderLink.Options()
+				c.FinishTimeout = time.Second
+			})
+			join(t, s, "b", func(c *fabric.Config) { c.NATS = receiverLink.Options() })
+			await(t, a, "a", "b")
+			receiverLink.Cut()
+			defer receiverLink.Heal()
+			natstest.Check(t, a.Broadcast(t.Context(), nil))
+			if row.crashed { // together with the sender's server, so the broadcast may be lost
+				time.Sleep(10 * time.Millisecond)
+				receiverLink.Sever()
+				senderLink.Kill()
+				time.Sleep(5 * time.Second)
+			}
+
+			lost := unfinishedAtLeave(t.Context(), t, a)
+
+			if lost.Unacknowledged != 1 {
+				t.Fatalf("Leave counts %d unacknowledged messages, want 1", lost.Unacknowledged)
+			}
+			if got := lost.Error(); !strings.Contains(got, row.wantAdvice) || strings.Contains(got, row.wrong) {
+				t.Errorf("Leave = %q, want %q and not %q", got, row.wantAdvice, row.wrong)
 			}
 		})
 	}
