@@ -30,6 +30,8 @@ type Challenger struct {
 	seenLease time.Duration
 	// claimLease is the incarnation's lease as readClaim has determined it, or 0.
 	claimLease time.Duration
+	// claim is the PID's claim as readClaim has last read it.
+	claim kv.Entry
 	// lastErr is why the last attempt to end the incarnation failed.
 	lastErr error
 	// silenceRecord watches what other challengers have seen, and silenceRecordRev is its last revision. It may be nil.
@@ -87,6 +89,7 @@ func (c *Challenger) readClaim(ctx context.Context) (over bool, err error) {
 		lease = cmp.Or(r.Lease(), c.seenLease, c.s.longestLease())
 	}
 	c.claimLease = max(c.claimLease, lease)
+	c.claim = e
 	return isOver(e, c.inc), nil
 }
 
@@ -133,7 +136,7 @@ func (c *Challenger) Challenge(ctx context.Context) (over bool, wait time.Durati
 		return false, wait
 	}
 
-	err = c.s.markDead(ctx, c.pid, c.inc, e, e)
+	err = c.s.markDead(ctx, c.pid, c.inc, c.claim, e, e)
 	c.lastErr = err
 	switch {
 	case err == nil:
@@ -153,7 +156,9 @@ func (c *Challenger) Challenge(ctx context.Context) (over bool, wait time.Durati
 // markDead marks incarnation inc of pid as dead, by a compare-and-set on the revision of guard. last is the
 // session as it was read. The caller must have watched that session for as long as a [Silence] requires, or
 // must know that the process has exited.
-func (s *Session) markDead(ctx context.Context, pid string, inc uint64, last, guard kv.Entry) error {
+//
+// If the session is absent, as after a restore, claim shows when the incarnation has joined.
+func (s *Session) markDead(ctx context.Context, pid string, inc uint64, claim, last, guard kv.Entry) error {
 	r := PIDRecord{
 		Key: bucketkey.PIDClaim(pid), State: stateDead, PID: pid, Inc: inc,
 		Host: s.cfg.Host, Since: time.Now().UTC(), Proc: s.processID, Nonce: nuid.Next(),
@@ -164,6 +169,8 @@ func (s *Session) markDead(ctx context.Context, pid string, inc uint64, last, gu
 		r.Joined = dead.Since
 		r.Work = dead.Work
 		r.Renewed = last.Stored.UTC()
+	} else if held, err := ParsePID(claim); err == nil && claim.Rev == inc {
+		r.Joined = held.Since
 	}
 	_, err := s.b.Put(ctx, kv.Write{Key: r.Key, Value: encode(r), GuardKey: guard.Key, GuardRev: guard.Rev, TTL: deadPIDTTL})
 	if err == nil {

@@ -33,7 +33,7 @@ func (s *Session) awaitProcessExit(ctx context.Context, pid string, inc uint64) 
 	// Unlike pause.Retry, this ends on either of two results, and no error is final.
 	for n := 0; ; n++ {
 		last, err := s.b.Get(ctx, bucketkey.Session(pid))
-		if err == nil && s.markDead(ctx, pid, inc, last, claim) == nil {
+		if err == nil && s.markDead(ctx, pid, inc, claim, last, claim) == nil {
 			return nil
 		}
 		if over, err := s.IsOver(ctx, pid, inc); err == nil && over {

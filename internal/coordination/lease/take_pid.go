@@ -186,7 +186,7 @@ func (s *Session) markExited(ctx context.Context, pid string, claim, last kv.Ent
 	if isSession(last, claim.Rev) {
 		guard = last
 	}
-	err := s.markDead(ctx, pid, claim.Rev, last, guard)
+	err := s.markDead(ctx, pid, claim.Rev, claim, last, guard)
 	if err != nil {
 		s.cfg.Logger.Debug("cannot record the exit of the process that had the PID", "pid", pid, "err", err)
 	}
