@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -121,4 +122,70 @@ func TestReaderRetriesRequestsOfALostConnection(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The servers drop a request that arrives between the crash of the stream's leader and the election.
+func TestReaderResumesSoonAfterItsServerCrashes(t *testing.T) {
+	natstest.Medium(t)
+	withCluster(t, func(t *testing.T, b *clusterFixture) {
+		const victim = 1 // the fixture's client is on server 0
+		node := b.nodeAt(victim, "a", outageLease)
+		stream := natstest.Must(b.js.Stream(t.Context(), "ORDERS"))(t)
+
+		// Replacing a consumer that was on the crashed server takes longer: see freeConsumerName.
+		for onVictim := true; onVictim; {
+			stop := b.handle(node, b.groupConfig("g"), b.record)
+			time.Sleep(time.Second)
+			onVictim = false
+			for info := range stream.ListConsumers(t.Context()).Info() {
+				onVictim = onVictim || leaderOf(info.Cluster) == "s1"
+			}
+			if onVictim {
+				stop()
+			}
+		}
+		b.send("ada")
+		b.await(1)
+		b.cluster.MoveLeaders(victim)
+		time.Sleep(time.Second)
+
+		crashed := time.Now()
+		b.cluster.Kill(victim)
+		time.Sleep(time.Second)
+		b.cluster.Depose(victim)
+		b.send("bob")
+		b.await(2)
+
+		if got := time.Since(crashed); got >= requestTimeout {
+			t.Errorf("the member read again %v after the crash, want less than %v", got, requestTimeout)
+		}
+	})
+}
+
+// slowInfo is a client whose server needs time to describe a stream.
+type slowInfo struct {
+	jetstream.JetStream
+	delay    time.Duration
+	requests atomic.Int32
+}
+
+func (js *slowInfo) Stream(ctx context.Context, name string) (jetstream.Stream, error) {
+	js.requests.Add(1)
+	if err := pause.For(ctx, js.delay); err != nil {
+		return nil, err
+	}
+	return js.JetStream.Stream(ctx, name)
+}
+
+func TestAwaitLeaderAcceptsASlowReply(t *testing.T) {
+	withFixture(t, func(t *testing.T, b *fixture) {
+		js := &slowInfo{JetStream: b.js, delay: 3 * time.Second}
+		client := streamClient{js: js, name: "ORDERS"}
+
+		natstest.Check(t, client.awaitLeader(t.Context(), time.Now().Add(time.Second)))
+
+		if got := js.requests.Load(); got != 2 {
+			t.Errorf("with resends for 1 s, got %d requests, want 2", got)
+		}
+	})
 }
