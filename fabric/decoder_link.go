@@ -89,12 +89,13 @@ func (d *decoder) handleLinkedItem(m *nats.Msg, org *origin, l *intake.Link, a *
 // withhold keeps l from acknowledging the current item of a until the batch is delivered. The ack
 // then follows any rejection of the item, so that a sender's Flush cannot miss the rejection.
 func (d *decoder) withhold(l *intake.Link, a *intake.Arrival) {
-	seq := a.Withhold()
+	w := withheldLink{link: l, seq: a.Withhold(), allRejected: a.Result == intake.TooLarge}
 	if last := len(d.withheld) - 1; last >= 0 && d.withheld[last].link == l {
-		d.withheld[last].seq = seq
+		w.allRejected = w.allRejected && d.withheld[last].allRejected
+		d.withheld[last] = w
 		return
 	}
-	d.withheld = append(d.withheld, withheldLink{link: l, seq: seq})
+	d.withheld = append(d.withheld, w)
 }
 
 // fillLinked fills m, which must be zero, from an item that arrived on a link.

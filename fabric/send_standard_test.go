@@ -579,6 +579,59 @@ func TestDroppingInboxWithoutHandlerDelaysNoSender(t *testing.T) {
 	})
 }
 
+func TestOversizedMessageDoesNotWaitForAStoppedHandler(t *testing.T) {
+	tests := []struct {
+		name   string
+		onFull fabric.Policy
+		to     fabric.PID
+	}{
+		{"a send", fabric.Block, "b"},
+		{"a send to an inbox that drops messages", fabric.DropOldest, "b"},
+		{"a broadcast", fabric.Block, fabric.Everyone},
+	}
+	for _, test := range tests {
+		natstest.RunBubble(t, test.name, func(t *testing.T, s *natstest.Server) {
+			natstest.Medium(t)
+			a := join(t, s, "a", new(idLog).collectReports)
+			b := join(t, s, "b", func(c *fabric.Config) { c.Inbox = fabric.Inbox{Bytes: 1000, OnFull: test.onFull} })
+			await(t, a, "a", "b")
+			ignore := func(context.Context, *fabric.Message) ([]byte, error) { return nil, nil }
+			_ = b.Handle(within(t, time.Second), 1, ignore) // it ends with its context
+
+			began := time.Now()
+			mustSend(t, t.Context(), a, test.to, make([]byte, 300<<10))
+			err := a.Flush(within(t, time.Minute))
+
+			if took := time.Since(began); !errors.Is(err, fabric.ErrTooLarge) || took > time.Second {
+				t.Errorf("Flush = %v after %v, want %v within a second", err, took, fabric.ErrTooLarge)
+			}
+		})
+	}
+}
+
+func TestOversizedMessageConfirmsNoneThatWaitsForAHandler(t *testing.T) {
+	for name, sizes := range map[string][]int{"before it": {1, 2000}, "behind it": {2000, 1}} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			natstest.Medium(t)
+			var reports idLog
+			a := join(t, s, "a", reports.collectReports)
+			b := join(t, s, "b", func(c *fabric.Config) { c.Inbox.Bytes = 1000 })
+			await(t, a, "a", "b")
+			ignore := func(context.Context, *fabric.Message) ([]byte, error) { return nil, nil }
+			_ = b.Handle(within(t, time.Second), 1, ignore) // it ends with its context
+
+			for _, size := range sizes {
+				mustSend(t, t.Context(), a, "b", make([]byte, size))
+				synctest.Wait()
+			}
+
+			if err := a.Flush(within(t, 2*time.Second)); !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("Flush = %v, want a timeout, because nothing has taken the small message", err)
+			}
+		})
+	}
+}
+
 func TestCommandsUnderItsPIDCostASenderNoMessage(t *testing.T) {
 	natstest.Medium(t)
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
