@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
@@ -14,9 +15,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/leader"
 	"github.com/natsfabric/natsfabric/election"
+	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -119,6 +123,42 @@ func TestElectionVerbs(t *testing.T) {
 	shop(exit.OK, "election show billing").stdout("none")
 	shop(exit.OK, "election delete billing --yes")
 	shop(exit.NotFound, "election show billing")
+}
+
+// Only the leader can list the candidates, and they wait until the lease of a crashed one has ended.
+func TestCandidatesOfACrashedLeaderAreUnknown(t *testing.T) {
+	natstest.Medium(t)
+	withCommandInFakeTime(t, func(t *testing.T, s *natstest.Server, runLine lineRunner) {
+		joinOn := func(conn *nats.Conn, pid string) *fabric.Node {
+			return joinShop(t, "", pid, func(c *fabric.Config) {
+				c.Conn = conn
+				c.Lease = time.Minute // it must outlast the command
+				c.Logger = slog.New(slog.DiscardHandler)
+			})
+		}
+		standby := joinOn(s.Connect(), "standby")
+		conn := s.Connect()
+		crashed := joinOn(conn, "crashed")
+		natstest.Must(must(election.New(crashed, election.Config{Name: "billing"})).Campaign(t.Context()))(t)
+		go must(election.New(standby, election.Config{Name: "billing"})).Campaign(t.Context())
+		time.Sleep(time.Second)
+
+		conn.Close()
+		time.Sleep(time.Millisecond)                        // until the server has removed its subscriptions
+		_, _ = standby.Request(t.Context(), "crashed", nil) // no responder: that reveals the failure
+		time.Sleep(3 * time.Second)
+
+		var out output
+		runLine(exit.OK, "election show billing -o json", &out)
+		var shown leader.ShowObject
+		natstest.Check(t, json.Unmarshal([]byte(out.String()), &shown))
+		if shown.LeaseEnds.IsZero() {
+			t.Fatalf("election show prints %s, want lease_ends", out.String())
+		}
+		if shown.Candidates != nil {
+			t.Errorf("the candidates are %v, want null", shown.Candidates)
+		}
+	})
 }
 
 // A Kubernetes Job or a service manager repeats an invocation that has failed.
