@@ -281,6 +281,9 @@ func plantedFaults() map[string]plantedFault {
 		"missing holders of a lock": {
 			feature: locks(), want: "wrong status: it shows the holder",
 			falsifyStatus: func(f *status.Fabric) { f.Locks.Busiest = nil },
+			// On a cluster a handover takes time, so one of the repeated reads can find the lock
+			// free, and is then right.
+			needsSingleServer: true,
 		},
 		"missing holder of an index": {
 			feature: groups(), want: "wrong status: it shows the holder",
