@@ -46,7 +46,11 @@ func startGatedNode(b *testing.B, s *server.Server, pid PID, noBatch bool, opts 
 		return nil
 	})...)
 	g.Attach(nc)
-	return nc, startNode(b, nc, pid, nil, func(c *transportConfig) { c.gate, c.noBatch = g, noBatch })
+	return nc, startNode(b, nc, pid, nil, func(c *transportConfig) {
+		c.gate = g
+		c.noBatch = noBatch
+		c.mode = Fast // for Send, which cannot name a mode
+	})
 }
 
 func newBenchLink(b *testing.B, s *server.Server, inProcess, noBatch bool) *benchLink {
