@@ -166,7 +166,7 @@ var mutants = []natstest.Mutant{
 	mutant("a forged lease counts", "internal/coordination/lease/challenger.go",
 		"	c.See(e)\n	if wait", "	_ = e\n	if wait", suite("internal/coordination/lease", "Forged"), sims),
 	mutant("a witness ends whoever has the PID now", "internal/coordination/lease/exit_watch.go",
-		"inc, last, claim)", "inc, last, last)", suite("internal/coordination/lease", "ExitWatch")),
+		"inc, claim, last, claim)", "inc, claim, last, last)", suite("internal/coordination/lease", "ExitWatch")),
 	mutant("a refused release is one", "internal/coordination/lease/leave.go",
 		"readErr == nil && e.Rev > rev:", "readErr == nil || e.Rev > rev:", suite("internal/coordination/lease", "Deposed")),
 	mutant("Leave ends a grace", "internal/coordination/lease/grant.go",
