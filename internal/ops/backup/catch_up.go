@@ -54,7 +54,9 @@ func catchUp(ctx context.Context, src Source, file *fileWriter, s *Stream) error
 		s.LiveSeq = info.State.FirstSeq
 		if !s.begun {
 			s.begun = true
-			s.removals = newRemovalTracker(s, s.Name == names.BucketStream(src.Bucket), info.State.LastSeq)
+			isBucket := s.Name == names.BucketStream(src.Bucket)
+			s.removals = newRemovalTracker(s, isBucket, info.State.LastSeq)
+			s.rollups = newRollupTracker(s, isBucket, info.State.LastSeq)
 		}
 		for s.LastSeq < info.State.LastSeq {
 			if err := p.copyNext(ctx, info.State.LastSeq); err != nil {
@@ -63,6 +65,12 @@ func catchUp(ctx context.Context, src Source, file *fileWriter, s *Stream) error
 		}
 		if err := p.finishBatch(ctx); err != nil {
 			return err
+		}
+		if s.rollups != nil {
+			if s.RollupSeq, err = s.rollups.firstEffective(ctx, p.Client, s.Name); err != nil {
+				return err
+			}
+			s.rollups = nil
 		}
 
 		if !p.sawGap {
@@ -95,6 +103,7 @@ func (p *pass) copyNext(ctx context.Context, end uint64) error {
 		s.removals.noteGap(m.Seq - 1)
 	}
 	s.removals.noteCopied(m.Seq)
+	s.rollups.noteCopied(m)
 	p.inBatch = headerValue(m.Header, "Nats-Batch-Id") != "" && headerValue(m.Header, "Nats-Batch-Commit") == ""
 	if !p.oversized && m.Size() > p.reader.maxPayload {
 		p.oversized = true

@@ -57,10 +57,13 @@ type Stream struct {
 	// Removed is an encoded seqSet. The stream no longer had these messages when its copy ended,
 	// and the copy may lack the markers of their deletion.
 	Removed []byte `json:"removed,omitempty"`
+	// RollupSeq is the first sequence whose rollup a restore applies. If it is 0, none is applied.
+	RollupSeq uint64 `json:"rollup_seq,omitempty"`
 
 	// These are used only while a backup is written.
 	begun    bool // a pass has read the stream's state
 	removals *removalTracker
+	rollups  *rollupTracker // nil once RollupSeq is known
 }
 
 func (s *Stream) allowsTTLs() bool    { return s.Config["allow_msg_ttl"] == true }

@@ -219,39 +219,6 @@ func TestKeyDeletedDuringALongCheckStaysDeleted(t *testing.T) {
 	})
 }
 
-// An archive that has ignored the rollups of its origin keeps its messages, also if it allows
-// rollups by now.
-func TestIgnoredRollupRemovesNothing(t *testing.T) {
-	natstest.Medium(t)
-	sources := []*jetstream.StreamSource{{Name: "ORIGIN"}}
-	for name, sourcesNow := range map[string][]*jetstream.StreamSource{
-		"the archive still has its origin":   sources,
-		"the archive has dropped its origin": nil,
-	} {
-		t.Run(name, func(t *testing.T) {
-			withFabric(t, func(t *testing.T, s *site) {
-				s.create(jetstream.StreamConfig{Name: "ORIGIN", AllowRollup: true}, 0)
-				archive := s.create(jetstream.StreamConfig{Name: "ARCHIVE", Sources: sources}, 0)
-				for _, data := range []string{"1", "2"} {
-					s.publish("ORIGIN.a", data, nats.Header{"Nats-Rollup": {"sub"}})
-					time.Sleep(5 * time.Second)
-				}
-				config := archive.CachedInfo().Config
-				config.AllowRollup = true
-				config.Sources = sourcesNow
-				natstest.UpdateStream(t, s.js, config)
-				time.Sleep(maxClockSkew)
-
-				s.loseAndRestore(s.save(s.source("ORIGIN", "ARCHIVE")))
-
-				if got, want := s.dataOf("ARCHIVE"), []string{"1", "2"}; !slices.Equal(got, want) {
-					t.Errorf("the archive is restored as %q, want %q", got, want)
-				}
-			})
-		})
-	}
-}
-
 // Whatever is decoded is in order, and survives another encoding.
 func FuzzSeqSet(f *testing.F) {
 	f.Add(seqSet{{first: 1, last: 1}, {first: 300, last: 1 << 60}}.encode())

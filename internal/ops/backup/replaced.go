@@ -3,7 +3,6 @@ package backup
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/base/progress"
@@ -25,26 +24,21 @@ func (x rollupIndex) covers(m streamcopy.Message) bool {
 	return m.Seq < x.all || m.Seq < x.bySubject[m.Subject]
 }
 
-// findRollups reads the messages of s, if it can have rollups that matter.
+// findRollups reads the messages of s, if it can have rollups that count.
 func (f *File) findRollups(ctx context.Context, s *Stream) (x rollupIndex, err error) {
-	if !s.allowsRollups() || s.Config.IsQueue() || f.isBucket(s) {
+	if s.RollupSeq == 0 {
 		return x, nil
 	}
-	origins, _ := s.Config.Origins()
 	x.bySubject = map[string]uint64{}
 	err = f.readMessages(s, func(m streamcopy.Message) error {
 		progress.Report(ctx)
-		// A stream stores the rollups of its origins even while it does not allow rollups. So an
-		// old one may have removed nothing, and otherwise the copy lacks what it has removed.
-		// The header of a sourced message outlasts the source in the stream's configuration.
-		mayBeFromOrigin := len(origins) > 0 || headerValue(m.Header, "Nats-Stream-Source") != ""
-		if mayBeFromOrigin && m.Time.Before(f.Time.Add(-maxClockSkew)) {
+		if m.Seq < s.RollupSeq {
 			return ctx.Err()
 		}
-		switch strings.ToLower(headerValue(m.Header, "Nats-Rollup")) {
-		case "sub":
+		switch rollupOf(m) {
+		case rollupSubject:
 			x.bySubject[m.Subject] = m.Seq
-		case "all":
+		case rollupAll:
 			x.all = m.Seq
 		}
 		return ctx.Err()
