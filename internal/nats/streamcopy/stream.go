@@ -113,6 +113,12 @@ func (c Client) NextMessage(ctx context.Context, stream string, seq uint64) (Mes
 	return c.readMessage(ctx, stream, map[string]any{"seq": seq, "next_by_subj": ">"})
 }
 
+// FirstMessage asks a stream's leader for the first message that matches filter. Seq is 0 if there
+// is none.
+func (c Client) FirstMessage(ctx context.Context, stream, filter string) (Message, error) {
+	return c.readMessage(ctx, stream, map[string]any{"seq": 1, "next_by_subj": filter})
+}
+
 func (c Client) readMessage(ctx context.Context, stream string, request map[string]any) (Message, error) {
 	var reply struct {
 		Message Message `json:"message"`

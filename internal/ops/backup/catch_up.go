@@ -67,7 +67,7 @@ func catchUp(ctx context.Context, src Source, file *fileWriter, s *Stream) error
 			return err
 		}
 		if s.rollups != nil {
-			if s.RollupSeq, err = s.rollups.firstEffective(ctx, p.Client, s.Name); err != nil {
+			if s.RollupSeq, err = s.rollups.firstEffective(ctx, p.Client, s); err != nil {
 				return err
 			}
 			s.rollups = nil

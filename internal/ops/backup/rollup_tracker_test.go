@@ -53,6 +53,37 @@ func TestIgnoredRollupRemovesNothing(t *testing.T) {
 	}
 }
 
+// The newest message that an ignored rollup covers is replaced before the backup asks about it.
+func TestIgnoredRollupIsProvedByAnyMessage(t *testing.T) {
+	natstest.Medium(t)
+	withFabric(t, func(t *testing.T, s *site) {
+		s.create(jetstream.StreamConfig{Name: "ORIGIN", AllowRollup: true}, 0)
+		s.create(jetstream.StreamConfig{
+			Name: "ARCHIVE", Subjects: []string{"ARCHIVE.>"}, Sources: []*jetstream.StreamSource{{Name: "ORIGIN"}},
+		}, 0)
+		s.publish("ARCHIVE.a", "a", nil)
+		s.publish("ARCHIVE.b", "b", nil)
+		s.publish("ORIGIN.c", "c", nats.Header{"Nats-Rollup": {"all"}})
+		time.Sleep(5 * time.Second)
+		natstest.UpdateStream(t, s.js, jetstream.StreamConfig{Name: "ARCHIVE", Subjects: []string{"ARCHIVE.>"}, AllowRollup: true})
+
+		var replaced bool
+		src := s.source("ARCHIVE")
+		src.Client = s.relayed(func(endpoint string, _ *nats.Msg) bool {
+			if endpoint == "STREAM.MSG.GET.ARCHIVE" && !replaced {
+				replaced = true
+				s.publish("ARCHIVE.b", "new", nats.Header{"Nats-Rollup": {"sub"}})
+			}
+			return false
+		})
+		s.loseAndRestore(s.save(src))
+
+		if got, want := s.dataOf("ARCHIVE"), []string{"a", "c", "new"}; !slices.Equal(got, want) {
+			t.Errorf("the archive is restored as %q, want %q", got, want)
+		}
+	})
+}
+
 // A replica that lags delivers a message which the leader's rollup removed before the backup.
 func TestRollupThatAReplicaLackedCounts(t *testing.T) {
 	natstest.Medium(t)
@@ -70,7 +101,7 @@ func TestRollupThatAReplicaLackedCounts(t *testing.T) {
 				tracker.noteCopied(m)
 			}
 
-			if got, err := tracker.firstEffective(s.ctx(), s.client, "S"); err != nil || got == 0 || got > rollupSeq {
+			if got, err := tracker.firstEffective(s.ctx(), s.client, stream); err != nil || got == 0 || got > rollupSeq {
 				t.Errorf("the rollups of kind %s count from %d, %v, want one that includes %d", rollup, got, err, rollupSeq)
 			}
 		})
