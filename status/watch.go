@@ -13,6 +13,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/base/wake"
 	"github.com/natsfabric/natsfabric/internal/kv"
+	"github.com/natsfabric/natsfabric/internal/nats/conn"
 	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
@@ -72,6 +73,7 @@ func (w *watch) run(ctx context.Context, yield func(*Fabric, error) bool) error 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
+	defer conn.FlushUnsubscribes(ctx, w.control.NC)
 	changed := wake.NewSignal()
 	for _, pattern := range []string{bucketkey.AllViews, bucketkey.AllElections} {
 		stop, err := w.bucket.OnChange(pattern, changed.Set)

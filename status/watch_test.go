@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/coordination/record/consumerecord"
@@ -87,6 +89,27 @@ func TestWatchOfAnIdleGroupYieldsOnce(t *testing.T) {
 		}
 		if snapshots != 1 {
 			t.Errorf("got %d snapshots in an idle minute, want 1", snapshots)
+		}
+	})
+}
+
+// The program may close its connection right after the loop: see conn.FlushUnsubscribes.
+func TestWatchWaitsForItsUnsubscribes(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		newTestFabric(t, s, "a")
+		link := s.Link()
+		link.Delay(10 * time.Millisecond)
+		watch := &natstest.UnsubscribeWatch{Server: link}
+		nc := natstest.Must(nats.Connect("", nats.InProcessServer(watch)))(t)
+		defer nc.Close()
+
+		for _, err := range status.Watch(t.Context(), status.Config{Conn: nc, Cluster: "shop"}) {
+			natstest.Check(t, err)
+			break
+		}
+
+		if !watch.Confirmed() {
+			t.Error("Watch has ended before the server confirmed its unsubscribes")
 		}
 	})
 }
