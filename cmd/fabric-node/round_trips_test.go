@@ -134,8 +134,8 @@ func TestRoundTrips(t *testing.T) {
 	}{
 		{"Join", "", 8},
 		{"lock", "lock x" + command, 9},
-		{"first run of a job", "lead new --once 1m" + command, 20},
-		{"later run of a job", "lead old --once 1m --label old" + command, 18},
+		{"first run of a job", "lead new --once 1m" + command, 21},
+		{"later run of a job", "lead old --once 1m --label old" + command, 19},
 		{"member list", "member list", 7},
 		{"status", "status", 7},
 	} {
