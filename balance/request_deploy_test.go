@@ -353,12 +353,14 @@ func deployShop(t *testing.T, style shopStyle, deploys int) {
 func TestNodeStaysReachableAfterItsKeysHaveMoved(t *testing.T) {
 	for name, tt := range map[string]struct {
 		members int
+		idle    bool          // the member has had no request
 		limit   time.Duration // of Leave
 		want    time.Duration
 	}{
-		"another member takes over": {members: 2, limit: time.Minute, want: staleViewTimeout},
-		"Leave has a near deadline": {members: 2, limit: time.Second, want: time.Second / 2},
-		"the last member":           {members: 1, limit: time.Minute, want: 0},
+		"another member takes over":  {members: 2, limit: time.Minute, want: staleViewTimeout},
+		"Leave has a near deadline":  {members: 2, limit: time.Second, want: time.Second / 2},
+		"the first request may come": {members: 2, idle: true, limit: time.Minute, want: staleViewTimeout},
+		"the last member":            {members: 1, limit: time.Minute, want: 0},
 	} {
 		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
 			var leaver *testMember
@@ -366,8 +368,10 @@ func TestNodeStaysReachableAfterItsKeysHaveMoved(t *testing.T) {
 				leaver = joinGroup(t, s, fmt.Sprint("m", i), Config{Mode: StrictIndex, Partitions: 2, OnRequest: replyNothing})
 			}
 			time.Sleep(time.Second)
-			key := keysOf(leaver.Partitions(), leaver.node.PID(), 1)[0]
-			natstest.Must(leaver.Request(t.Context(), key, nil))(t)
+			if !tt.idle {
+				key := keysOf(leaver.Partitions(), leaver.node.PID(), 1)[0]
+				natstest.Must(leaver.Request(t.Context(), key, nil))(t)
+			}
 
 			began := time.Now()
 			natstest.Check(t, leaver.node.Leave(within(t, tt.limit)))
@@ -377,26 +381,6 @@ func TestNodeStaysReachableAfterItsKeysHaveMoved(t *testing.T) {
 			}
 		})
 	}
-}
-
-// A member that has only refused requests has senders that retry, and one of them could cross the unsubscribe.
-func TestNodeStaysReachableAfterItHasRefusedARequest(t *testing.T) {
-	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-		cfg := Config{Mode: StrictIndex, Partitions: 2, OnRequest: replyNothing}
-		stayer, leaver := joinGroup(t, s, "stayer", cfg), joinGroup(t, s, "leaver", cfg)
-		time.Sleep(time.Second)
-		groupKey := stayer.cfg.Group + "/" + keysOf(stayer.Partitions(), "stayer", 1)[0]
-		if _, err := stayer.requestFrom(t.Context(), "leaver", groupKey, &fabric.Message{}, false); !provesUnhandled(err) {
-			t.Fatalf("a request to the wrong member: %v, want a refusal", err)
-		}
-
-		began := time.Now()
-		natstest.Check(t, leaver.node.Leave(t.Context()))
-
-		if got := time.Since(began).Round(100 * time.Millisecond); got != staleViewTimeout {
-			t.Errorf("Leave took %v, want %v", got, staleViewTimeout)
-		}
-	})
 }
 
 // The second request waits for its key while the queue stops, and returns to the queue only after that.

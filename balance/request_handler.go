@@ -83,9 +83,6 @@ func (m *member) requestContext() (context.Context, context.CancelFunc) {
 // handleRequest calls OnRequest if the member has the request's key. Otherwise it refuses the
 // request, and the sender retries with the right member.
 func (g *Group) handleRequest(ctx context.Context, m *fabric.Message) ([]byte, error) {
-	if !g.requests.addressed.Load() { // all workers share this cache line
-		g.requests.addressed.Store(true)
-	}
 	key, err := parseKey(m)
 	if err != nil {
 		return nil, fmt.Errorf("the key of this request is malformed: send it with Group.Request: %w", err)
@@ -113,10 +110,12 @@ func (g *Group) handleRequest(ctx context.Context, m *fabric.Message) ([]byte, e
 	return g.cfg.OnRequest(ctx, m)
 }
 
-// stayReachable makes the node's Leave wait for staleViewTimeout, if the member has got requests
-// that other members will serve from now on. Drain has stopped taking in messages already.
+// stayReachable makes the node's Leave wait for staleViewTimeout, if the member has served keys
+// that other members will serve from now on. A member that has had no request waits too, because
+// its first one may be on the way. Drain has stopped taking in messages already.
 func (m *member) stayReachable() {
-	if !m.group.requests.addressed.Load() || m.host.Work.Draining() {
+	servesKeys := m.cfg.OnRequest != nil && !m.cfg.Passive
+	if !servesKeys || m.host.Work.Draining() {
 		return
 	}
 	view, _ := m.roster.View()
