@@ -115,7 +115,8 @@ func (g *Group) handleRequest(ctx context.Context, m *fabric.Message) ([]byte, e
 // its first one may be on the way. Drain has stopped taking in messages already.
 func (m *member) stayReachable() {
 	servesKeys := m.cfg.OnRequest != nil && !m.cfg.Passive
-	if !servesKeys || m.host.Work.Draining() {
+	joinFailedEarly := m.roster == nil
+	if !servesKeys || joinFailedEarly || m.host.Work.Draining() {
 		return
 	}
 	view, _ := m.roster.View()
