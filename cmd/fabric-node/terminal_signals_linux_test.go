@@ -140,12 +140,19 @@ func TestTerminalPausesABackgroundWrapperThatWrites(t *testing.T) {
 	modes.Lflag |= unix.TOSTOP
 	natstest.Check(t, unix.IoctlSetTermios(int(s.tty.Fd()), unix.TCSETS, modes))
 
-	// The wrapper reports the missing program after it has set up its signals.
-	wait := s.run(t, natstest.Start(t).URL(), `set -m; fabric-node lock x -- ./missing & echo "pid $!."; read; fg`)
-	pid := until(t, `pid (\d+)\.`, s.String)[1]
-	until(t, `State:\s+T`, procStatus(pid))
+	// The wrapper reports the missing program after it has set up its signals. fg continues a job
+	// only if the shell has seen it pause, which can be later than /proc shows that. So the shell
+	// itself waits for the pause.
+	const script = `set -m; fabric-node lock x -- ./missing & echo "pid $!."; wait $!; echo "code $?."; fg`
+	wait := s.run(t, natstest.Start(t).URL(), script)
+	pid := natstest.Must(strconv.Atoi(until(t, `pid (\d+)\.`, s.String)[1]))(t)
+	wrapper := natstest.Must(os.FindProcess(pid))(t)
+	t.Cleanup(func() { wrapper.Kill() }) // fails if it has ended
 
-	s.typeKeys(t, "\n")
+	code := natstest.Must(strconv.Atoi(until(t, `code (\d+)\.`, s.String)[1]))(t)
+	if want := exit.Signal + int(syscall.SIGTTOU); code != want {
+		t.Errorf("the shell's wait returns %d, want %d for a pause by SIGTTOU", code, want)
+	}
 	if shown, _ := wait(); !strings.Contains(shown, "not found") {
 		t.Errorf("after fg, the terminal shows %q, want the wrapper's error", shown)
 	}
