@@ -59,15 +59,16 @@ func TestFormation(t *testing.T) {
 	put(t, kv, "two")
 }
 
-// A leaf node is connected before it has received the hub's subscriptions. Many subscriptions on a slow network make that gap wide.
+// A leaf node is connected before it has received the hub's subscriptions. Long subjects on a slow
+// network make that gap wide. Thousands of subscriptions would too, but a busy machine can need
+// longer for them than AwaitCluster waits. For the same reason, the test is not parallel.
 func TestAwaitClusterWaitsForHubsJetStream(t *testing.T) {
-	t.Parallel()
 	dir := t.TempDir()
 	addr, creds := freeAddrs(t, 1)[0], filepath.Join(dir, "credentials.json")
 	busy := connect(t, start(t, embedded.Config{StoreDir: filepath.Join(dir, "hub"), Leafs: addr, Credentials: creds}))
 	unused := make(chan *nats.Msg)
-	for i := range 5000 {
-		natstest.Must(busy.ChanSubscribe(fmt.Sprint("a.subject.of.some.other.program.", i), unused))(t)
+	for i := range 250 {
+		natstest.Must(busy.ChanSubscribe(fmt.Sprint(i, ".", strings.Repeat("x", 1000)), unused))(t)
 	}
 	natstest.Flush(t, busy)
 	proxy := natstest.NewProxy(t, addr, 1)
