@@ -17,8 +17,13 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// memoryCallTimeout ends the calls that NATS does not answer.
-const memoryCallTimeout = 200 * time.Millisecond
+const (
+	// memoryCallTimeout ends the calls that NATS does not answer.
+	memoryCallTimeout = 200 * time.Millisecond
+	// memoryLease must outlast the rows before election.Step. In an outage, a step waits for a
+	// whole lease while all background work retries, so a longer lease makes the test slow.
+	memoryLease = 3 * time.Minute
+)
 
 // A memorySituation is a column of TestCallsKeepNoArguments.
 type memorySituation struct {
@@ -48,6 +53,9 @@ func TestCallsKeepNoArguments(t *testing.T) {
 		natstest.RunBubble(t, situation.name, func(t *testing.T, s *natstest.Server) {
 			f := newMemoryFabric(t, s)
 			for _, row := range memoryRows {
+				if row.name == "election.Step" && !f.term.Valid() {
+					t.Error("the term has ended before the last rows, want it valid: raise memoryLease")
+				}
 				if situation.begin != nil {
 					situation.begin(f)
 					synctest.Wait()

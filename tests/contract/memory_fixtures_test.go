@@ -40,6 +40,7 @@ type memoryFabric struct {
 	js        jetstream.JetStream
 	leader    *election.Election
 	term      *election.Term     // of leader; it has begun a run
+	stopJob   context.CancelFunc // ends the call that has begun the run of term
 	job       *election.Election // it has had a run
 	publisher *election.StreamPublisher
 	group     *balance.Group // a has its only partition
@@ -71,7 +72,7 @@ func (f *memoryFabric) heal() {
 func (f *memoryFabric) config(pid fabric.PID, link *natstest.Link) fabric.Config {
 	return fabric.Config{
 		Cluster: "c", PID: pid, NATS: link.Options(), Logger: f.logger,
-		Lease: fabric.MaxLease, LeaseOnly: true, // so that no situation ends a term or changes the view
+		Lease: memoryLease, LeaseOnly: true, // so that no situation ends a term or changes the view
 		Offline: fabric.Offline{TTL: fabric.MaxLease}, Mailbox: fabric.Mailbox{On: true},
 	}
 }
@@ -120,7 +121,8 @@ func (f *memoryFabric) setUpWork() {
 	natstest.CreateStream(t, f.js, jetstream.StreamConfig{Name: "OUT", Subjects: []string{"out.>"}, AllowRollup: true})
 
 	f.leader = natstest.Must(election.New(f.a, election.Config{Name: "leader"}))(t)
-	f.term = startJob(ctx, t, f.leader)
+	jobCtx, stopJob := context.WithCancel(ctx)
+	f.term, f.stopJob = startJob(jobCtx, t, f.leader), stopJob
 	f.publisher = natstest.Must(election.FenceStream(ctx, f.js, f.term, "OUT", "out.fence"))(t)
 	natstest.Check(t, runOnce(ctx, f.b, noWork))
 	f.job = workElection(f.a)

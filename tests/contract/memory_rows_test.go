@@ -216,6 +216,10 @@ func putBesideAnother(c *memoryCall) {
 }
 
 func runStep(c *memoryCall) {
+	// In an outage, a step tries to store its result for an hour, unless the job's caller gives up.
+	giveUp := time.AfterFunc(memoryLease, c.stopJob)
+	defer giveUp.Stop()
+
 	name := c.str(nuid.Next()) // the row runs twice, and a name may be used only once
 	c.keep(election.Step(c.ctx, c.term, name, func(context.Context) (int, error) { return 1, nil }))
 }
