@@ -1,8 +1,6 @@
 # .ci/run applies these linters to all code, including tests. .ci/tools pins the version.
 # Rules about imports are not repeated here, because tests/repo/arch_test.go checks them.
 version: "2"
-run:
-  timeout: 10m
 issues:
   max-issues-per-linter: 0
   max-same-issues: 0
