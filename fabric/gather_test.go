@@ -255,9 +255,12 @@ func TestGatherFull(t *testing.T) {
 	ctx := deadline(t)
 	serveQueries(t, all["c"])
 	serveQueries(t, all["d"])
+	// Fast messages always count toward the limit. Standard ones may count against their link's
+	// window instead, which leaves room for the query.
 	for range 10 {
-		mustSend(t, ctx, a, "b", nil)
+		mustSendMsg(t, ctx, a, &Message{To: "b", Mode: Fast})
 	}
+	natstest.Eventually(t, "ten messages", func() bool { return all["b"].Stats().Waiting == 10 })
 	h := gather(t, ctx, a, Query{}, "x")
 	if err := h.takeFailed("b"); !errors.Is(err, ErrInboxFull) {
 		t.Errorf("b is full: %v", err)
