@@ -83,6 +83,7 @@ func TestKeyOfAnotherPartitionEndsRun(t *testing.T) {
 }
 
 func TestWhoMayShareAKey(t *testing.T) {
+	natstest.Medium(t)
 	type member struct {
 		cfg   Config
 		index int

@@ -339,6 +339,7 @@ func TestRemovePeer(t *testing.T) {
 // TestLeaf: a leaf node passes on what its clients say, JetStream included, and
 // finds its hub again.
 func TestLeaf(t *testing.T) {
+	natstest.Medium(t)
 	t.Parallel()
 	dir := t.TempDir()
 	addrs := freeAddrs(t, 1)

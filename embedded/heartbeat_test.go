@@ -15,6 +15,7 @@ import (
 
 // The peer has dropped the subscription that it got before it had the account.
 func TestHeartbeatsOfAPeerThatAddsTheAccountLate(t *testing.T) {
+	natstest.Medium(t)
 	t.Parallel()
 	var dropped atomic.Bool
 	log := natstest.OnLog(func(r slog.Record) {

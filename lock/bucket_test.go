@@ -84,6 +84,7 @@ func TestTokensRiseAfterARestore(t *testing.T) {
 }
 
 func TestPrintedPermissionsCoverLocks(t *testing.T) {
+	natstest.Medium(t)
 	var users []*server.User
 	for pid, role := range map[string]fabric.Role{
 		"admin": fabric.RoleAdmin, "a": fabric.RoleCandidate, "b": fabric.RoleCandidate, "observer": fabric.RoleObserver, "member": fabric.RoleMember,

@@ -31,6 +31,7 @@ func echo(t *testing.T) string {
 }
 
 func TestProxy(t *testing.T) {
+	Medium(t)
 	p := NewProxy(t, echo(t), 1)
 	dial := func() net.Conn {
 		c := Must(net.Dial("tcp", p.Addr()))(t)

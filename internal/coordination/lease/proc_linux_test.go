@@ -35,6 +35,7 @@ func startChild(t *testing.T) *exec.Cmd {
 }
 
 func TestAwaitExit(t *testing.T) {
+	natstest.Medium(t)
 	cmd := startChild(t)
 	id := strings.Join(processOf(t, cmd.Process.Pid), " ")
 	ctx := natstest.Within(t, 20*time.Second)
