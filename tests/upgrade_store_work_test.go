@@ -5,6 +5,7 @@ package tests
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"os/exec"
 	"path/filepath"
@@ -51,6 +52,10 @@ func (o *openedStore) checkWork(n *fabric.Node) {
 	if o.facts.HasValues {
 		o.checkValues(n)
 	}
+	if o.facts.HasStates {
+		o.checkResetJob(n)
+		o.checkStates(n)
+	}
 }
 
 // checkValues checks that all values are whole, that their tokens still refuse a former holder, and
@@ -65,6 +70,9 @@ func (o *openedStore) checkValues(n *fabric.Node) {
 		got[e.Key] = string(e.Value)
 	}
 	want := map[string]string{"small/v1.2": "on", "empty": "", "large": strings.Repeat("\x00page\xff", 2000), "fenced": "db-1"}
+	if o.facts.HasStates {
+		want["encoded: Zürich"] = "on"
+	}
 	if !maps.Equal(got, want) {
 		o.t.Errorf("the set has %.20q, want %.20q", got, want)
 	}
@@ -151,6 +159,67 @@ func (o *openedStore) checkPausedJob(n *fabric.Node) {
 	if want := "part 2"; checkpoint != want {
 		o.t.Errorf("the unfinished step has the checkpoint %q, want %q", checkpoint, want)
 	}
+}
+
+// checkResetJob checks that the job of periods continues on the day to which it was reset.
+func (o *openedStore) checkResetJob(n *fabric.Node) {
+	ctx, stop := context.WithCancel(natstest.Within(o.t, nodetest.WaitTimeout))
+	defer stop()
+
+	var days []string
+	err := o.job(n, "periods").EachPeriod(ctx, election.Every(24*time.Hour), func(_ context.Context, _ *election.Term, from, _ time.Time) error {
+		days = append(days, from.UTC().Format(time.DateOnly))
+		if len(days) == 2 {
+			stop()
+		}
+		return nil
+	})
+
+	if want := []string{"2020-03-01", "2020-03-02"}; !slices.Equal(days, want) {
+		o.t.Errorf("the job has run the days %v and returned %v, want %v", days, err, want)
+	}
+}
+
+// A storedAccount is the state of the group "accounts" of testdata/storework.
+type storedAccount struct {
+	Orders int
+	Last   struct{ Sequence uint64 }
+}
+
+// checkStates checks that the states are whole, that the postponed key waits for the rest of its
+// day, and that its messages then count once.
+func (o *openedStore) checkStates(n *fabric.Node) {
+	ctx, stop := context.WithCancel(natstest.Within(o.t, nodetest.WaitTimeout))
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer stop()
+
+	cfg := consume.Config{Stream: "ORDERS", Group: "accounts", KeyToken: 2, State: true}
+	checkStates := func(want string) error {
+		states, err := consume.ListStates[storedAccount](ctx, n, cfg)
+		return nodetest.ErrorUnless(err == nil && fmt.Sprint(states) == want, "the states are %v, %v; want %s", states, err, want)
+	}
+	const stored = "map[alice:{3 {5}} bob:{1 {2}}]"
+	natstest.Check(o.t, checkStates(stored))
+
+	member := natstest.Must(consume.Join(ctx, n, cfg))(o.t)
+	running.Go(func() {
+		err := member.HandleState(ctx, func(_ context.Context, m *consume.Message, a *storedAccount) error {
+			a.Orders++
+			a.Last.Sequence = m.Sequence
+			return nil
+		})
+		if ctx.Err() == nil {
+			o.t.Errorf("HandleState has returned early: %v", err)
+		}
+	})
+
+	if isPostponed := time.Since(o.facts.At) < 23*time.Hour; isPostponed {
+		time.Sleep(5 * time.Second) // long enough to handle a message and store its state
+		natstest.Check(o.t, checkStates(stored))
+		natstest.Check(o.t, consume.RetryKey(ctx, n, cfg, "bob"))
+	}
+	nodetest.Until(o.t, func() error { return checkStates("map[alice:{3 {5}} bob:{3 {6}}]") })
 }
 
 // checkConsumerGroup checks that the group handles only the waiting messages, and then retries the
