@@ -66,19 +66,13 @@ var disturbances = []disturbance{
 
 // TestHealthyWorkKeepsRunning runs the manual's first programs through each disturbance, under each
 // condition. No program may return, and a workMonitor checks that healthy work is neither
-// interrupted nor late. These cells have one server, in fake time. The gate runs only the two
-// extremes among the conditions.
+// interrupted nor late. These cells have one server, in fake time.
 func TestHealthyWorkKeepsRunning(t *testing.T) {
 	natstest.Gate(t)
 	for _, d := range disturbances {
 		for _, condition := range siteConditions {
-			t.Run(d.name+"/"+condition.name, func(t *testing.T) {
-				if condition.name != "ideal" && condition.name != "all" {
-					natstest.Slow(t)
-				}
-				natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
-					runHealthyCell(t, newBubbleSite(t, s, condition), condition, d)
-				})
+			natstest.RunBubble(t, d.name+"/"+condition.name, func(t *testing.T, s *natstest.Server) {
+				runHealthyCell(t, newBubbleSite(t, s, condition), condition, d)
 			})
 		}
 	}
