@@ -29,8 +29,8 @@ type handlerScript struct {
 	PostponeUntil int64 `json:",omitempty"`
 }
 
-// postponeMessage is consume.Postpone. The previous release lacks that call, and fails instead.
-var postponeMessage = func(time.Duration) error { return errors.New("scripted delay") }
+// postponeMessage is a variable, because a test file of the previous release assigns it.
+var postponeMessage = consume.Postpone
 
 func (s handlerScript) run(ctx context.Context, attempt int) error {
 	time.Sleep(s.Sleep)
@@ -50,11 +50,9 @@ func (s handlerScript) run(ctx context.Context, attempt int) error {
 	return nil
 }
 
-// handleNemesisStream calls Handle. nemesis_state_test.go replaces it by a function that also keeps
-// states, which the earlier releases cannot compile.
-var handleNemesisStream = func(ctx context.Context, c *consume.Consumer, _ consume.Config, handle consume.Handler) error {
-	return c.Handle(ctx, handle)
-}
+// handleNemesisStream calls HandleState. Each release sets it in its own nemesis_state_test.go,
+// which also declares the state's type.
+var handleNemesisStream func(context.Context, *consume.Consumer, consume.Config, consume.Handler) error
 
 // runConsumer is a member of the consume group until ctx ends. The Config comes as JSON, so that it can have fields
 // that the earlier releases lack.

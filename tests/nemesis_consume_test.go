@@ -34,8 +34,6 @@ const (
 
 var nemesisPartitioned = flag.Bool("nemesis.partitioned", false, "let the consume group read a partitioned stream")
 
-func init() { postponeMessage = consume.Postpone }
-
 // A consumeWorkload feeds the consume group of the nemesis, and acts as its operator.
 type consumeWorkload struct {
 	nm    *nemesis
@@ -51,7 +49,7 @@ func consumeConfig() json.RawMessage {
 		return nil
 	}
 	cfg := map[string]any{"Stream": "ORDERS", "Group": consumeGroup, "KeyToken": 2, "Output": consume.Output{Stream: "BILLS", Progress: "bills.progress"}}
-	cfg["State"] = nemesisKeepsTotals()
+	cfg["State"] = true
 	if *nemesisPartitioned {
 		cfg["PartitionToken"], cfg["KeyToken"] = 2, 3
 	}
@@ -280,9 +278,7 @@ func (w *consumeWorkload) check(deadline int64) {
 	if err := h.check(); err != nil {
 		t.Errorf("consume:\n%v", err)
 	}
-	if nemesisKeepsTotals() {
-		w.checkTotals(h)
-	}
+	w.checkTotals(h)
 	retried := 0
 	for seq := range h.skips {
 		if slices.Contains(h.outputs, seq) {

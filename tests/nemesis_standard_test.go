@@ -59,7 +59,7 @@ func (m *nemesisProcess) sendStandard(ctx context.Context) {
 // A standardHistory is an index of the records of sendStandard.
 type standardHistory struct {
 	joinedAs map[string]uint64    // the first incarnation of each process
-	runOf    map[string]string    // by process; those of the previous release have none
+	runOf    map[string]string    // by process
 	owedFrom map[listing]uint64   // the first number that the run owes to the incarnation
 	numbered map[string]uint64    // the last number of each run
 	told     map[standardCopy]int // how often a sender was told
@@ -105,11 +105,10 @@ func newStandardHistory(records []nemesisRecord, by []string) *standardHistory {
 }
 
 // isOwed reports whether the guarantee of the mode Standard covers the number n for a process. It
-// does not before the sender's view lists that process, nor for a broadcast to release 0.22.0.
+// does not before the sender's view lists that process.
 func (h *standardHistory) isOwed(d senderReceiver, n uint64) bool {
 	first, listed := h.owedFrom[listing{run: d.run, incarnation: h.joinedAs[d.receiver]}]
-	confirmsBroadcasts := h.runOf[d.receiver] != ""
-	return listed && n >= first && (confirmsBroadcasts || !isStandardBroadcast(n))
+	return listed && n >= first
 }
 
 // takeReport reports whether the sender was told of the loss of n. A report without an ID excuses
@@ -150,9 +149,8 @@ func checkStandard(records []nemesisRecord, by []string, windows []faultWindow) 
 			wrong = append(wrong, fmt.Errorf("%s %s from %s (%s), during: %s", d.receiver, what, r.PID, d.run, faultAt(windows, r.At)))
 		}
 
-		// The previous release cannot refuse its predecessor's link.
 		key := arrival{senderReceiver: d, n: r.N}
-		if !isStandardBroadcast(r.N) && h.runOf[d.receiver] != "" {
+		if !isStandardBroadcast(r.N) {
 			key.receiver = memberOf(d.receiver)
 		}
 		if got[key] {
@@ -187,9 +185,6 @@ func (l *nemesisLog) standardHistory() *standardHistory {
 // after the last fault. Otherwise checkStandard would not notice a flow that has stopped.
 func (nm *nemesis) awaitStandard() {
 	nm.t.Helper()
-	if *nemesisAllOld {
-		return
-	}
 	before := nm.log.standardHistory()
 	nodetest.Until(nm.t, func() error {
 		h := nm.log.standardHistory()
@@ -213,7 +208,6 @@ func TestNemesisStandardChecker(t *testing.T) {
 	for name, row := range map[string]struct {
 		got, successorGot []uint64 // 3 and 6 are broadcasts, and the numbers are owed from 2 on
 		ofSender          []nemesisRecord
-		oldReceiver       bool
 		want              string
 	}{
 		"all in order":                       {got: []uint64{1, 2, 3, 4}},
@@ -228,8 +222,6 @@ func TestNemesisStandardChecker(t *testing.T) {
 		"a broadcast after a later send":     {got: []uint64{2, 4, 3}, ofSender: told("b", 3), want: "3 after 4"},
 		"a duplicate":                        {got: []uint64{2, 3, 3}, want: "3 twice"},
 		"a successor gets a send again":      {got: []uint64{2}, successorGot: []uint64{2}, want: "2 twice"},
-		"release 0.22.0 loses a broadcast":   {got: []uint64{2, 4}, oldReceiver: true},
-		"release 0.22.0 loses a send":        {got: []uint64{2, 5}, oldReceiver: true, want: "became of 4"},
 	} {
 		l := newNemesisLog()
 		for _, r := range append(row.ofSender, nemesisRecord{Kind: "listed", PID: "b", Inc: 7, Run: run, N: 2}) {
@@ -238,9 +230,6 @@ func TestNemesisStandardChecker(t *testing.T) {
 		l.add("c#1", nemesisRecord{Kind: "got", PID: "a", Run: run, N: 9, At: time.Minute.Nanoseconds()}) // the sender lives on
 		l.add("b#1", nemesisRecord{Kind: "joined", Inc: 7})
 		for process, numbers := range map[string][]uint64{"b#1": row.got, "b#2": row.successorGot} {
-			if !row.oldReceiver {
-				l.add(process, nemesisRecord{Kind: "listed", Run: process + standardSuffix})
-			}
 			for _, n := range numbers {
 				l.add(process, nemesisRecord{Kind: "got", PID: "a", Run: run, N: n})
 			}

@@ -22,15 +22,9 @@ func (total *keyTotal) add(seq uint64) {
 	total.Hash = total.Hash*31 + seq
 }
 
-// nemesisKeepsTotals reports whether the group has states, which the previous release lacks.
-func nemesisKeepsTotals() bool { return !*nemesisOld && !*nemesisAllOld }
-
 // An init function would be too late: see addNemesisWorkload.
 var _ = func() bool {
-	handleNemesisStream = func(ctx context.Context, c *consume.Consumer, cfg consume.Config, handle consume.Handler) error {
-		if !cfg.State {
-			return c.Handle(ctx, handle)
-		}
+	handleNemesisStream = func(ctx context.Context, c *consume.Consumer, _ consume.Config, handle consume.Handler) error {
 		return c.HandleState(ctx, func(ctx context.Context, m *consume.Message, total *keyTotal) error {
 			total.add(m.Sequence) // also in an attempt that fails
 			return handle(ctx, m)

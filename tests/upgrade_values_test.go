@@ -52,8 +52,8 @@ func TestPreviousReleaseKeepsEncodedKeys(t *testing.T) {
 			t.Errorf("Get(%q) = %d bytes, %v; want %d", key, len(e.Value), err, size)
 		}
 	}
-	if out, err := runOld("value", "list", "cfg"); err != nil || !strings.Contains(out, "plain") || strings.Contains(out, "b64") {
-		t.Errorf("the previous release lists %q, %v; want only plain keys", out, err)
+	if out, err := runOld("value", "list", "cfg"); err != nil || !strings.Contains(out, "db:5432") {
+		t.Errorf("the previous release lists %q, %v; want the key db:5432 too", out, err)
 	}
 	if out, _ := runOld("doctor"); strings.Contains(out, "u.cfg.") {
 		t.Errorf("the previous doctor prints %q, want no complaint about a record of the set", out)
