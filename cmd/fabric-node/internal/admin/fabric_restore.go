@@ -44,6 +44,7 @@ It needs nats-server 2.15 or later, and an unrestricted user of the bucket's acc
 		RunE: a.UntilSignal(func(ctx context.Context, args []string) error {
 			return explainBackupError(ctx, a, f.run(ctx, a, args[0]))
 		}),
+		Annotations: cli.RefusesTTL(cli.NoUndo),
 	}
 	cmd.Flags().IntVar(&f.replicas, "replicas", 0, "give each stream `N` replicas (default: as saved, or 1 on a standalone server)")
 	cmd.Flags().StringArrayVar(&f.keep, "keep", nil, "leave the existing stream `NAME` as it is, and do not restore it; may be repeated")

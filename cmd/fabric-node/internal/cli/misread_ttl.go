@@ -1,71 +1,42 @@
 package cli
 
-import "github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
+import (
+	"github.com/spf13/cobra"
 
-const (
-	noMessageExpiry = "a message has no expiry of its own, so put a deadline into its data"
-	noUndo          = "its effect does not expire, so leave the flag out"
+	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 )
 
-// lastingCommands have a result that outlasts their process, each with what to use instead of
-// --ttl. Other tools let such a result expire by that flag, whereas here it would stay forever.
-var lastingCommands = map[string]string{
-	"send":      noMessageExpiry,
-	"broadcast": noMessageExpiry,
-	"publish":   noMessageExpiry,
-	"anycast":   noMessageExpiry,
+// These are the advice that several commands pass to [RefusesTTL].
+const (
+	NoMessageExpiry = "a message has no expiry of its own, so put a deadline into its data"
+	NoUndo          = "its effect does not expire, so leave the flag out"
+)
 
-	"value set":    "a value stays until value delete, and what should vanish with a process belongs into the --meta of its member",
-	"value delete": noUndo,
+// These are the keys of a command's annotations.
+const (
+	insteadOfTTL      = "instead of ttl"
+	ttlIsCommandLease = "ttl is the lease of the command"
+)
 
-	"job pause":  "to end the pause after a time, use --for",
-	"job resume": noUndo,
-	"job run":    "the run has the lease of the process that hosts the job, so leave the flag out",
-	"job cancel": noUndo,
-	"job reset":  noUndo,
-	"job delete": noUndo,
-
-	"election transfer": noUndo,
-	"election resign":   noUndo,
-	"election delete":   noUndo,
-	"lock revoke":       noUndo,
-	"member remove":     noUndo,
-
-	"group drain":   "a member stays drained until group undrain",
-	"group undrain": noUndo,
-	"group delete":  noUndo,
-
-	"consumer skip":    noUndo,
-	"consumer retry":   noUndo,
-	"consumer reset":   noUndo,
-	"consumer dismiss": noUndo,
-	"consumer delete":  noUndo,
-
-	"mail create": "a mailbox stays until mail delete",
-	"mail retry":  noUndo,
-	"mail purge":  noUndo,
-	"mail delete": noUndo,
-
-	"fabric edit":    "to allow longer leases, use --lease",
-	"fabric backup":  "a backup stays until you delete its file",
-	"fabric restore": noUndo,
-	"fabric repair":  noUndo,
-	"fabric prune":   "to choose what counts as unused, use --older-than",
-	"fabric delete":  noUndo,
-
-	"permissions":    noUndo,
-	"server init":    noUndo,
-	"server export":  noUndo,
-	"server migrate": noUndo,
-	"server remove":  noUndo,
+// RefusesTTL returns the annotations of a command whose result outlasts its process. Other tools
+// let such a result expire by --ttl, whereas here the result would stay forever. advice says what
+// to use instead.
+func RefusesTTL(advice string) map[string]string {
+	return map[string]string{insteadOfTTL: advice}
 }
 
-// checkTTL returns an error if the named command must not be given --ttl.
-func checkTTL(command string) error {
-	advice, lasts := lastingCommands[command]
-	if !lasts {
+// RefusesTTLWithoutCommand is [RefusesTTL], but accepts --ttl as the lease of a COMMAND after --.
+func RefusesTTLWithoutCommand(advice string) map[string]string {
+	return map[string]string{insteadOfTTL: advice, ttlIsCommandLease: "true"}
+}
+
+// checkTTL returns an error if cmd was given --ttl, and has declared that it refuses the flag.
+func checkTTL(cmd *cobra.Command, name string) error {
+	advice, refuses := cmd.Annotations[insteadOfTTL]
+	runsCommand := cmd.Annotations[ttlIsCommandLease] != "" && cmd.ArgsLenAtDash() >= 0
+	if !refuses || runsCommand || !cmd.Flags().Changed("ttl") {
 		return nil
 	}
 	return exit.Usagef("%s has no --ttl, which is the lease of a process and lets nothing else expire: %s; "+
-		"if you meant the lease, set FABRIC_TTL", command, advice)
+		"if you meant the lease, set FABRIC_TTL", name, advice)
 }

@@ -46,5 +46,6 @@ that time remains. Start a member first, or delete the group.`,
 				return nil
 			})
 		}),
+		Annotations: cli.RefusesTTL(cli.NoUndo),
 	}
 }

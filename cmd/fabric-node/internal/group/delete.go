@@ -36,6 +36,7 @@ such group.`,
 			deletion := cli.Deletion{Kind: "group", Name: name, Contents: "its stored values"}
 			return confirm.Delete(ctx, a, deletion, func(ctx context.Context) error { return deleteGroup(ctx, a, name) })
 		}),
+		Annotations: cli.RefusesTTL(cli.NoUndo),
 	}
 	confirm.Bind(cmd.Flags())
 	return cmd

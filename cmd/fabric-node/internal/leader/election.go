@@ -38,6 +38,7 @@ The exit code is 1 if the election has a leader, and 4 if there is no such elect
 			}
 			return job.DeleteElection(ctx, a, confirm, cli.Deletion{Kind: "election", Name: args[0], Contents: "its stored values"})
 		}),
+		Annotations: cli.RefusesTTL(cli.NoUndo),
 	}
 	confirm.Bind(cmd.Flags())
 	return cmd

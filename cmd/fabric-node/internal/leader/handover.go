@@ -48,6 +48,7 @@ handover then continues.`,
 				return l, err
 			})
 		}),
+		Annotations: cli.RefusesTTL(cli.NoUndo),
 	}
 }
 
@@ -92,6 +93,7 @@ The exit code is 4 if there is no leader. It is 5 if the leader needs longer tha
 				return l, err
 			})
 		}),
+		Annotations: cli.RefusesTTL(cli.NoUndo),
 	}
 }
 

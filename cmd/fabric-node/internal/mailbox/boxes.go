@@ -45,6 +45,7 @@ this before it starts with --mailbox.`,
 			}
 			return nil
 		}),
+		Annotations: cli.RefusesTTL("a mailbox stays until mail delete"),
 	}
 }
 
@@ -86,6 +87,7 @@ waiting messages.`,
 				return changeMailboxes(ctx, a, fabric.RemoveMailboxes, pid)
 			})
 		}),
+		Annotations: cli.RefusesTTL(cli.NoUndo),
 	}
 	confirm.Bind(cmd.Flags())
 	return cmd

@@ -29,6 +29,7 @@ With --mode fast, the command waits for no member.`,
 		RunE: a.OneShot(func(ctx context.Context, args []string) error {
 			return send(ctx, a, &data, args, fabric.Everyone)
 		}),
+		Annotations: cli.RefusesTTL(cli.NoMessageExpiry),
 	}
 	data.bind(cmd.Flags())
 	data.bindMode()

@@ -32,6 +32,7 @@ DATA may be - to read stdin, or "" for an empty message.`,
 			a.Names.Topic = data.topic
 			return send(ctx, a, &data, args[1:], "")
 		}),
+		Annotations: cli.RefusesTTL(cli.NoMessageExpiry),
 	}
 	data.bind(cmd.Flags())
 	return cmd

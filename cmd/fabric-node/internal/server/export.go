@@ -37,6 +37,7 @@ fabric-ca.pem as --tls-ca.`,
 			_, err := fmt.Fprintf(a.Stdout, "%s has the certificate and its key; keep it from clients\n", args[0])
 			return err
 		}),
+		Annotations: cli.RefusesTTL(cli.NoUndo),
 	}
 	cmd.Flags().StringVar(&credentials, "credentials", "", "the `file` server.json of server init")
 	cmd.Flags().StringSliceVar(&routes, "routes", nil, "the cluster's routes, `HOST:PORT,...`, whose hosts the certificate must name too")

@@ -45,5 +45,6 @@ private certificate authority, so keep it from clients. Give clients client.json
 				"%s  for each client, in the directory of client.json\n", files.Server, files.Client, files.Authority)
 			return err
 		}),
+		Annotations: cli.RefusesTTL(cli.NoUndo),
 	}
 }

@@ -44,6 +44,7 @@ fabric-node server migrate.`,
 			}
 			return remove(ctx, a, args[0], credentials, force)
 		}),
+		Annotations: cli.RefusesTTL(cli.NoUndo),
 	}
 	cmd.Flags().StringVar(&credentials, "credentials", "", "`file` of the servers' passwords")
 	cmd.Flags().BoolVar(&force, "force", false, "remove the server even if it is running")
