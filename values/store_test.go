@@ -110,7 +110,7 @@ func TestReadsWaitWhileTheBucketIsMissing(t *testing.T) {
 	})
 }
 
-// Release 0.22.0 lists only plain keys when it frees a set, and declares all others obsolete.
+// The record of freed plain keys says nothing about encoded keys, which its sweep may have skipped.
 func TestFreeingPlainKeysKeepsEncodedOnes(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		node := join(t, s.Link(), "a")
