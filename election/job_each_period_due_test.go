@@ -161,9 +161,8 @@ func TestPeriodsEndWithTheirSchedule(t *testing.T) {
 	}
 }
 
-// Release 0.22.0 drops the fields that it does not know, and its manual run takes the time of the
-// last entry.
-func TestPeriodsSurviveAManualRunOfThePreviousRelease(t *testing.T) {
+// In a stored record, the runs may lack From, and a manual run may have the time of the last entry.
+func TestResetSurvivesAManualRunWithoutAPeriod(t *testing.T) {
 	sched := periodFollower(Every(time.Hour))
 	var rec jobRecord
 	finishDuePeriods(t, &rec, atHour(0.5), sched)

@@ -98,7 +98,7 @@ func (rec *jobRecord) restartAt(now, from time.Time, by string) {
 		rec.lastRun().endAsCanceled(now)
 	}
 
-	// To release 0.22.0, the entry is a manual run that was canceled, and so stands for no time.
+	// The format stores a reset as a canceled manual run without an attempt: see isReset.
 	began := rec.distinctStart(now)
 	entry := Run{
 		Began: began, Ended: began, By: by, Command: rec.lastAttempt().Command, Manual: true, Canceled: true,
@@ -131,7 +131,7 @@ func (rec *jobRecord) isResetPending() bool {
 }
 
 // lastReset returns the entry of the last reset if no period has run since, or else the zero Run.
-// A manual run of release 0.22.0 may follow that entry, and has no period.
+// In a stored record, manual runs without a period may follow that entry.
 func (rec *jobRecord) lastReset() Run {
 	for _, r := range slices.Backward(rec.Runs) {
 		if r.isReset() {
