@@ -1,13 +1,11 @@
-// Package lossless refuses to store a value that JSON would change. Without that check, a lossy
-// encoding shows only after a failure, when another process continues from the stored value.
 package lossless
 
 import (
-	"encoding"
+	"bytes"
 	"encoding/json"
-	jsonv2 "encoding/json/v2"
 	"fmt"
 	"reflect"
+	"slices"
 )
 
 // Encode encodes v as JSON, and fails if decoding that into the type as would give another value.
@@ -21,11 +19,16 @@ func Encode(v any, as reflect.Type) ([]byte, error) {
 	if err := json.Unmarshal(data, decoded.Interface()); err != nil {
 		return nil, fmt.Errorf("a later attempt could not decode this %T, so use a type that JSON can decode: %w", v, err)
 	}
-	if !survives(reflect.ValueOf(v), reflect.ValueOf(decoded.Elem().Interface())) {
-		return nil, fmt.Errorf("JSON changes this %T, so a later attempt would get another value: "+
-			`use exported fields of concrete types, []byte for text that is not UTF-8, and the tag json:"-" for what may be lost`, v)
+	if survives(reflect.ValueOf(v), reflect.ValueOf(decoded.Elem().Interface())) {
+		return data, nil
 	}
-	return data, nil
+
+	// If a message would lose the same data, that check can name the field.
+	if err := CheckMessage(v); err != nil {
+		return nil, fmt.Errorf("JSON changes this %T, so a later attempt would get another value: %w", v, err)
+	}
+	return nil, fmt.Errorf("JSON changes this %T, so a later attempt would get another value: "+
+		`use exported fields of concrete types, []byte for text that is not UTF-8, and the tag json:"-" for what may be lost`, v)
 }
 
 // CheckType fails if t has a field for which [Encode] would refuse every value but the zero value.
@@ -35,7 +38,9 @@ func CheckType(t reflect.Type) error {
 }
 
 func checkType(t reflect.Type, seen map[reflect.Type]bool) error {
-	if seen[t] || HasMarshaler(t) && !mayInheritMarshaler(t) {
+	verdict := verdictOf(jsonType{t: t, addressable: true})
+	hasOwnMarshaler := verdict.marshals && !verdict.mayInherit && t.Kind() != reflect.Pointer
+	if seen[t] || hasOwnMarshaler || isLoginOfURL(t) {
 		return nil
 	}
 	seen[t] = true
@@ -44,8 +49,12 @@ func checkType(t reflect.Type, seen map[reflect.Type]bool) error {
 	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
 		return checkType(t.Elem(), seen)
 	case reflect.Struct:
+		if err := CheckProtobuf(t); err != nil {
+			return err
+		}
 		for field := range t.Fields() {
-			if mayBeLost(t, field) || field.Name == "_" {
+			// A protocol buffer also has an unexported field for extensions, which is mostly empty.
+			if mayBeLost(t, field) || !field.IsExported() && isProtobuf(t) {
 				continue
 			}
 			promotesFields := field.Anonymous && field.Type.Kind() == reflect.Struct
@@ -60,9 +69,6 @@ func checkType(t reflect.Type, seen map[reflect.Type]bool) error {
 	return nil
 }
 
-// HasMarshaler reports whether a method of t or of its pointer decides how t is encoded.
-func HasMarshaler(t reflect.Type) bool { return isMarshaler(t) || isMarshaler(reflect.PointerTo(t)) }
-
 // survives reports whether decoded equals original. Unlike reflect.DeepEqual, it takes nil slices
 // and maps as empty, and trusts marshalers: a decimal or a time has several forms for one value.
 func survives(original, decoded reflect.Value) bool {
@@ -75,14 +81,16 @@ func survives(original, decoded reflect.Value) bool {
 	if kind := original.Kind(); kind == reflect.Pointer || kind == reflect.Interface {
 		return survives(original.Elem(), decoded.Elem())
 	}
-	if usesMarshaler(original) {
-		unexported := !original.CanInterface() // so JSON has not called that marshaler
-		return !unexported || original.IsZero() == decoded.IsZero()
+	verdict := verdictOf(jsonTypeOf(original))
+	if verdict.marshals {
+		return marshaledSurvives(original, decoded, verdict)
 	}
 
 	switch original.Kind() {
 	case reflect.Struct:
-		return fieldsSurvive(original, decoded)
+		// A comparison would miss a skipped field that has a marshaler, which is trusted.
+		isLost := func(f reflect.StructField) bool { return hasData(original, f) && !hasData(decoded, f) }
+		return !slices.ContainsFunc(verdict.fields.skipped(), isLost) && fieldsSurvive(original, decoded)
 	case reflect.Slice, reflect.Array:
 		return elementsSurvive(original, decoded)
 	case reflect.Map:
@@ -93,6 +101,25 @@ func survives(original, decoded reflect.Value) bool {
 	return original.Equal(decoded)
 }
 
+// marshaledSurvives is survives for a value whose type has a marshaler.
+func marshaledSurvives(original, decoded reflect.Value, verdict *jsonVerdict) bool {
+	unexported := !original.CanInterface() // so JSON has not called that marshaler
+	if len(embeddedMarshalers(original.Type())) == 0 {
+		return !unexported || original.IsZero() == decoded.IsZero()
+	}
+	if verdict.mayInherit || unexported {
+		return fieldsSurvive(original, decoded) && checkValue(original) == nil
+	}
+	if fieldsSurvive(original, decoded) {
+		return true
+	}
+
+	// The struct's own marshaler may leave out fields. But the struct may have inherited its
+	// unmarshaler, so the decoded value must still have all that the marshaler writes.
+	typ := jsonTypeOf(original)
+	return bytes.Equal(typ.encode(copyOf(original)), typ.encode(copyOf(decoded)))
+}
+
 func fieldsSurvive(original, decoded reflect.Value) bool {
 	t := original.Type()
 	for i := range t.NumField() {
@@ -101,19 +128,6 @@ func fieldsSurvive(original, decoded reflect.Value) bool {
 		}
 	}
 	return true
-}
-
-// mayBeLost reports whether a field of the struct t need not be stored.
-func mayBeLost(t reflect.Type, field reflect.StructField) bool {
-	if field.Tag.Get("json") == "-" {
-		return true
-	}
-	if field.IsExported() {
-		return false
-	}
-	// The unexported fields of a protocol buffer are caches.
-	_, isProtobuf := reflect.PointerTo(t).MethodByName("ProtoReflect")
-	return isProtobuf
 }
 
 func elementsSurvive(original, decoded reflect.Value) bool {
@@ -146,7 +160,7 @@ func entriesSurvive(original, decoded reflect.Value) bool {
 // decodedKey returns what the marshaler of a map's key makes of it, such as a time without its
 // monotonic reading. It returns any other key as it is.
 func decodedKey(key reflect.Value) reflect.Value {
-	if !key.CanInterface() || !usesMarshaler(key) {
+	if !key.CanInterface() || !isMarshaler(key.Type()) {
 		return key
 	}
 	decoded := reflect.New(key.Type())
@@ -155,33 +169,4 @@ func decodedKey(key reflect.Value) reflect.Value {
 		return key
 	}
 	return decoded.Elem()
-}
-
-// usesMarshaler reports whether a marshaler encodes all of v. Package json calls a method of the
-// pointer only if v has an address.
-func usesMarshaler(v reflect.Value) bool {
-	t := v.Type()
-	if v.CanAddr() {
-		t = reflect.PointerTo(t)
-	}
-	return isMarshaler(t) && !mayInheritMarshaler(v.Type())
-}
-
-// mayInheritMarshaler reports whether t embeds a marshaler, which would omit its other fields.
-func mayInheritMarshaler(t reflect.Type) bool {
-	if t.Kind() != reflect.Struct {
-		return false
-	}
-	for field := range t.Fields() {
-		if field.Anonymous && HasMarshaler(field.Type) {
-			return true
-		}
-	}
-	return false
-}
-
-func isMarshaler(t reflect.Type) bool {
-	return t.Implements(reflect.TypeFor[json.Marshaler]()) ||
-		t.Implements(reflect.TypeFor[jsonv2.MarshalerTo]()) ||
-		t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }
