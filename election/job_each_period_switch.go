@@ -3,6 +3,8 @@ package election
 import (
 	"slices"
 	"time"
+
+	"github.com/natsfabric/natsfabric/internal/coordination/period"
 )
 
 // beginPeriods sets where the first period begins, for a job that is new, was lost with the bucket,
@@ -14,7 +16,7 @@ func (rec *jobRecord) beginPeriods(now time.Time, sched scheduleState) {
 	case !sched.covered.IsZero():
 		from = sched.covered
 	default:
-		from = periodStart(sched, now)
+		from = period.Start(sched, now)
 		rec.FirstPeriod = from
 	}
 	rec.Since = from
@@ -33,7 +35,7 @@ func (rec *jobRecord) beginPeriods(now time.Time, sched scheduleState) {
 func (rec *jobRecord) coveredByFormerRuns(now time.Time, s Schedule) (covered time.Time, known bool) {
 	periodEnd := func(r Run) time.Time {
 		if rec.Since.IsZero() { // a crontab calls a little before or after the schedule's time
-			return periodStart(s, r.Due.Add(crontabJitter(rec.Period)))
+			return period.Start(s, r.Due.Add(crontabJitter(rec.Period)))
 		}
 		return r.Due
 	}
@@ -41,7 +43,7 @@ func (rec *jobRecord) coveredByFormerRuns(now time.Time, s Schedule) (covered ti
 	for _, r := range slices.Backward(rec.Runs) {
 		switch {
 		case r.isReset(): // an operator has dropped the periods before it
-			return periodStart(s, r.Began), true
+			return period.Start(s, r.Began), true
 		case r.Result() == "ok" && !r.Due.IsZero():
 			return periodEnd(r), true
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/base/advice"
 	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/coordination/outage"
+	"github.com/natsfabric/natsfabric/internal/coordination/period"
 	"github.com/natsfabric/natsfabric/internal/coordination/record/actionrecord"
 	"github.com/natsfabric/natsfabric/internal/kv"
 )
@@ -18,6 +19,9 @@ import (
 // earlier time than [Job.Covered] runs all periods since then, even finished ones. A later time
 // leaves out the waiting periods before it permanently. An unfinished period loses its finished
 // steps. A pause stays in effect, and the fabric's history shows the reset.
+//
+// The periods follow the present schedule. So those from before a change of the schedule run with
+// other bounds than the first time, and an idempotency key that is made of the bounds is new.
 //
 // The error wraps [ErrTaken] if the job is running, so pause a busy job first. It wraps
 // [ErrNoElection] if no host has stored the job yet, and [ErrConfig] if the job does not use
@@ -121,7 +125,7 @@ func (rec *jobRecord) restartAt(now, from time.Time, by string) {
 // process with the schedule knows.
 func (rec *jobRecord) completeReset(s Schedule) {
 	if rec.isResetPending() {
-		rec.Since = latestTime(periodStart(s, rec.Since), rec.lastReset().Due)
+		rec.Since = latestTime(period.Start(s, rec.Since), rec.lastReset().Due)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	_ "time/tzdata"
 
 	"github.com/natsfabric/natsfabric/election/crontab"
+	"github.com/natsfabric/natsfabric/internal/coordination/period"
 )
 
 func TestPeriodStartAndPreviousTime(t *testing.T) {
@@ -33,8 +34,8 @@ func TestPeriodStartAndPreviousTime(t *testing.T) {
 			return at
 		}
 
-		if got := periodStart(schedule, parse(tt.at)); !got.Equal(parse(tt.start)) {
-			t.Errorf("%s: periodStart(%q, %s) = %v, want %s", name, tt.expression, tt.at, got, tt.start)
+		if got := period.Start(schedule, parse(tt.at)); !got.Equal(parse(tt.start)) {
+			t.Errorf("%s: period.Start(%q, %s) = %v, want %s", name, tt.expression, tt.at, got, tt.start)
 		}
 		if got := previousTime(schedule, parse(tt.at)); !got.Equal(parse(tt.previous)) {
 			t.Errorf("%s: previousTime(%q, %s) = %v, want %s", name, tt.expression, tt.at, got, tt.previous)
@@ -42,15 +43,15 @@ func TestPeriodStartAndPreviousTime(t *testing.T) {
 	}
 }
 
-// The period that periodStart finds for an interval begins at a multiple of that interval.
+// The period that period.Start finds for an interval begins at a multiple of that interval.
 func FuzzPeriodStart(f *testing.F) {
 	f.Add(uint32(60), uint32(1_800_000_030))
 	f.Add(uint32(7*86400), uint32(1_800_000_000))
 	f.Fuzz(func(t *testing.T, seconds, unix uint32) {
 		length := time.Duration(seconds%(366*86400)+1) * time.Second
 		at := time.Unix(int64(unix), 0)
-		if got, want := periodStart(Every(length), at), at.Truncate(length); !got.Equal(want) {
-			t.Errorf("periodStart(%v, %v) = %v, want %v", length, at, got, want)
+		if got, want := period.Start(Every(length), at), at.Truncate(length); !got.Equal(want) {
+			t.Errorf("period.Start(%v, %v) = %v, want %v", length, at, got, want)
 		}
 	})
 }

@@ -23,7 +23,7 @@ func TestEveryPeriodFlagsAreChecked(t *testing.T) {
 	expect(t, exit.Usage, "cron", "-k", "shop", "--every-period=false", "--backoff=1s", "@daily", "invoices", "--", "true").stderr("need --attempts")
 
 	expect(t, exit.Usage, "job", "reset", "-k", "shop", "invoices").stderr("--from is missing")
-	for _, from := range []string{"yesterday", "-3d", "0s", "2026-12-24", "0001-01-01T00:00:00Z"} {
+	for _, from := range []string{"yesterday", "-3d", "0s", "24.12.2026", "1:30", "0001-01-01T00:00:00Z"} {
 		expect(t, exit.Usage, "job", "reset", "-k", "shop", "invoices", "--from="+from).stderr("use now")
 	}
 }
@@ -51,6 +51,8 @@ func TestCronCoversEveryPeriod(t *testing.T) {
 	host.prints(`period 2021-01-01T00:00:00\+01:00 2022-01-01T00:00:00\+01:00\n(?s:.*)` + regexp.QuoteMeta(second))
 	shows(`FROM +TO .*\n.*reset to 2021-06-01T00:00:00Z\n.* ok\n.*exit code 3; retry after 1h`)
 	shop(exit.OK, "job reset invoices --from 2024-06-01T00:00:00Z --dry-run").stdout("would reset", "0 periods would run", "2 periods be left out")
+	shop(exit.OK, "job reset invoices --from 2021-01-01 --dry-run").
+		stdout("the first period would be 2021-01-01 00:00:00 CET to 2022-01-01 00:00:00 CET", "1 period would run")
 	shop(exit.OK, "status").stdout("covered to")
 
 	shop(exit.OK, "job pause invoices")
@@ -89,6 +91,7 @@ func TestJobResetOfAProgramsSchedule(t *testing.T) {
 	untilPrinted(t, "running", "job", "show", "interval", "-k", "shop", "-s", s.URL())
 
 	shop(exit.OK, "job reset own --from 30d --dry-run").stdout("all periods between those times would run")
+	shop(exit.Usage, "job reset own --from 2026-12-24 --dry-run").stderr("needs an offset")
 	shop(exit.OK, "job reset interval --from 30d --dry-run").stdout("at least 100000 periods would run")
 	shop(exit.Failed, "job reset interval --from now --yes").stderr("it is running", "job pause interval")
 	shop(exit.OK, "job pause interval").stderr("leave out its period")

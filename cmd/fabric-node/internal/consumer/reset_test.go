@@ -15,12 +15,15 @@ func TestParseFrom(t *testing.T) {
 			"90m":   {At: time.Now().Add(-90 * time.Minute)},
 			"7d":    {At: time.Now().Add(-7 * 24 * time.Hour)},
 			"1d12h": {At: time.Now().Add(-36 * time.Hour)},
+			"new":   {New: true},
+
+			"1999-12-24 18:00": {At: time.Date(1999, 12, 24, 18, 0, 0, 0, time.Local)},
 		} {
 			if got, err := parseFrom(text); got != want || err != nil {
 				t.Errorf("parseFrom(%q) = %+v, %v, want %+v", text, got, err, want)
 			}
 		}
-		for _, text := range []string{"0d", "-7d", "d"} {
+		for _, text := range []string{"0d", "-7d", "d", "1:30", "1999-12-24 18:00:00 XQT"} {
 			if got, err := parseFrom(text); err == nil {
 				t.Errorf("parseFrom(%q) = %+v, want an error", text, got)
 			}

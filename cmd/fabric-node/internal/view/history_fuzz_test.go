@@ -8,7 +8,8 @@ import (
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/exit"
 )
 
-// --at is a usage error or a time. A time of day is within the last day, which may have 25 hours.
+// --at is a usage error or a time. A time of day is within the last two days, because the clock
+// may have skipped it once.
 func FuzzParseAt(f *testing.F) {
 	for _, text := range []string{"03:12", "23:59:59", "24:00", "2026-12-24 03:12", "2026-02-30", "2026-12-24T03:12:00+01:00"} {
 		f.Add(text)
@@ -22,9 +23,9 @@ func FuzzParseAt(f *testing.F) {
 			}
 			return
 		}
-		isTimeOfDay := text != "" && !strings.Contains(text, "-")
-		if ago := now.Sub(at); isTimeOfDay && (ago < 0 || ago > 25*time.Hour) {
-			t.Errorf("--at %q is %v ago, want at most a day", text, ago)
+		isTimeOfDay := strings.Contains(text, ":") && !strings.Contains(text, "-")
+		if ago := now.Sub(at); isTimeOfDay && (ago < 0 || ago > 48*time.Hour) {
+			t.Errorf("--at %q is %v ago, want at most two days", text, ago)
 		}
 	})
 }
