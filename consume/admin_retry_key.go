@@ -3,6 +3,7 @@ package consume
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/natsfabric/natsfabric/fabric"
@@ -16,7 +17,8 @@ import (
 // attempt starts at once. If the key's handler is running and then fails or postpones, the next
 // attempt starts at once too. So if you remove the cause of a failure and then call RetryKey, the
 // handler cannot miss the change. RetryKey does nothing if the key has no unhandled message, and
-// never redelivers a skipped message.
+// never redelivers a skipped message. The error is a [*NameError] for a key that no message can
+// have.
 //
 // RetryKey returns when the key's owner has the request. Its arguments and errors are otherwise
 // those of [SkipMessage]. A group can have 100 outstanding requests.
@@ -46,6 +48,13 @@ func prepareKeyRequest(ctx context.Context, node *fabric.Node, cfg Config, key s
 	}
 	defer done()
 
+	// A pending key may come from a subject that the stream no longer has.
+	if !progress.isPending(key) {
+		if err := checkKey(key, progress.keyToken, storedSubjects(progress.stream.Config)); err != nil {
+			return req, err
+		}
+	}
+
 	m := &Message{Key: key}
 	if progress.filter.Partitioned() { // only a message tells the key's partition
 		m, err = progress.unhandledMessageOf(ctx, key)
@@ -56,6 +65,13 @@ func prepareKeyRequest(ctx context.Context, node *fabric.Node, cfg Config, key s
 	req = progress.newAdminRequest(m, true)
 	req.Seq = consumerecord.AnySeq
 	return req, nil
+}
+
+// isPending reports whether a stored cursor lists a key.
+func (progress groupProgress) isPending(key string) bool {
+	return slices.ContainsFunc(progress.cursors, func(cur consumerecord.Cursor) bool {
+		return slices.ContainsFunc(cur.Pending, func(k consumerecord.PendingKey) bool { return k.Key == key })
+	})
 }
 
 // unhandledMessageOf returns a message of a key that the stored progress does not cover, without

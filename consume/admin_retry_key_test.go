@@ -35,7 +35,7 @@ func TestRetryKeyWakesOnlyItsKey(t *testing.T) {
 
 				fixed.Store(true)
 				var calls []<-chan error
-				for _, key := range []string{"failing", "postponed", "unknown", "*", ""} {
+				for _, key := range []string{"failing", "postponed", "unknown", "*"} {
 					calls = append(calls, natstest.Go(func() error { return RetryKey(t.Context(), a.process.node, Config{Group: "g"}, key) }))
 					time.Sleep(10 * time.Millisecond)
 				}

@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"slices"
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/base/pause"
 	"github.com/natsfabric/natsfabric/internal/coordination/record/consumerecord"
+	"github.com/natsfabric/natsfabric/internal/protocol/streamrecord"
 )
 
 // A stateKeeper gives workers the states of their keys, and takes their changes.
@@ -24,6 +26,10 @@ type stateKeeper struct {
 	client  streamClient
 	cache   stateCache
 	fetcher *stateFetcher // nil unless the states are in the stream of ownOutput
+
+	// Join sets keyForm, and HandleState sets shapes, before the member gets a partition.
+	keyForm consumerecord.KeyForm
+	shapes  *shapeGuard
 }
 
 func newStateKeeper(env *memberEnv) *stateKeeper {
@@ -33,6 +39,28 @@ func newStateKeeper(env *memberEnv) *stateKeeper {
 		k.fetcher = &stateFetcher{client: k.client, progress: output.Progress, sem: make(chan struct{}, 1)}
 	}
 	return k
+}
+
+// storeDescriptions stores the shape of the states and the form of their keys, unless the stream
+// has them. It runs before each load of partitions, because a restore may have removed them.
+func (k *stateKeeper) storeDescriptions() error {
+	if !k.cfg.State {
+		return nil
+	}
+	if err := k.shapes.storeOwn(k.ctx); err != nil {
+		return err
+	}
+
+	subject := consumerecord.KeyFormSubject(k.cfg.Output.Progress)
+	form, err := json.Marshal(k.keyForm)
+	if err != nil {
+		return err
+	}
+	stored, err := k.client.getMsg(k.ctx, map[string]any{"last_by_subj": subject})
+	if err != nil || bytes.Equal(stored.Data, form) {
+		return err
+	}
+	return k.client.storeRecord(k.ctx, newLastingRecord(subject, streamrecord.KindKeyForm, form))
 }
 
 // acquire returns the entry of a key that a worker has taken, or nil if the group has no states.

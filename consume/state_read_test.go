@@ -2,8 +2,12 @@ package consume
 
 import (
 	"context"
+	"net"
+	"regexp"
 	"testing"
+	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -47,6 +51,50 @@ func TestListStatesReadsOnlyStatesThroughOneFilter(t *testing.T) {
 		}
 		if received >= outputs {
 			t.Errorf("ListStates has received %d messages, want fewer than the %d outputs", received, outputs)
+		}
+	})
+}
+
+// An undercountingLink makes deliveries say that no further message is pending. nats-server does
+// that in rare moments while messages replace each other.
+type undercountingLink struct{ *natstest.Link }
+
+func (l undercountingLink) InProcessConn() (net.Conn, error) {
+	conn, err := l.Link.InProcessConn()
+	return undercountingConn{conn}, err
+}
+
+type undercountingConn struct{ net.Conn }
+
+var pendingCount = regexp.MustCompile(`(\$JS\.ACK\.\S+\.)\d+ `)
+
+func (c undercountingConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	return copy(p, pendingCount.ReplaceAll(p[:n], []byte("${1}0 "))), err
+}
+
+func TestScansDoNotEndAtAPendingCountOfZero(t *testing.T) {
+	natstest.Medium(t)
+	withStates(t, func(t *testing.T, d *deployment) {
+		const keys = 20
+		a := d.startWithState("a", Config{}, countOrder)
+		d.publish(keys, keys)
+		a.awaitTotals(t, keys, 1)
+		a.stop()
+		d.publish(keys, keys)
+		nc := natstest.Must(nats.Connect("", nats.InProcessServer(undercountingLink{d.s.Link()})))(t)
+		defer nc.Close()
+		ctx, node, group := natstest.Within(t, 10*time.Second), a.process.node, Config{Group: "g", JetStream: natstest.JetStream(t, nc)}
+
+		if states, err := ListStates[total](ctx, node, group); len(states) != keys {
+			t.Errorf("ListStates = %v, %v, want %d states", states, err, keys)
+		}
+		if count, err := CountStates(ctx, node, group); count.Keys != keys {
+			t.Errorf("CountStates = %+v, %v, want %d keys", count, err, keys)
+		}
+		group.Start = Start{New: true}
+		if plan, err := PlanReset(ctx, node, group); plan.PassedOver != keys {
+			t.Errorf("PlanReset = %+v, %v, want %d messages passed over", plan, err, keys)
 		}
 	})
 }

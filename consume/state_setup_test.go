@@ -25,6 +25,9 @@ func TestJoinRefusesAStreamThatCouldLoseStates(t *testing.T) {
 			"max_age to 0":   func(cfg *jetstream.StreamConfig) { cfg.MaxAge, cfg.SubjectDeleteMarkerTTL = time.Hour, time.Hour },
 			"size limit":     func(cfg *jetstream.StreamConfig) { cfg.MaxBytes = 1 << 20 },
 			"lacks subjects": func(cfg *jetstream.StreamConfig) { cfg.Subjects = []string{"bills.progress.*"} },
+			"their shapes": func(cfg *jetstream.StreamConfig) {
+				cfg.Subjects = []string{"bills.progress.*", "bills.progress.state.*", "bills.progress.check.*"}
+			},
 		} {
 			output := d.stateOutput(tune)
 			output.AtLeastOnce = true

@@ -152,9 +152,9 @@ func checkKeyIsNoPartition(cfg Config, stream jetstream.StreamConfig) *ConfigErr
 	return nil
 }
 
-// checkSubjects returns an error for a filter that cannot match any new message of the stream, because a group with such a
-// filter would wait silently. The subjects of mirrors and sources are not known here.
-func checkSubjects(filters []string, stream jetstream.StreamConfig) error {
+// storedSubjects returns filters for the subjects of the stream's new messages, which may contain
+// anyNumber. It returns nil for a mirror or a stream with sources, whose subjects are not known.
+func storedSubjects(stream jetstream.StreamConfig) []string {
 	if len(stream.Sources) > 0 || stream.Mirror != nil || len(stream.Subjects) == 0 {
 		return nil
 	}
@@ -162,6 +162,16 @@ func checkSubjects(filters []string, stream jetstream.StreamConfig) error {
 	if t := stream.SubjectTransform; t != nil {
 		stored = slices.DeleteFunc(slices.Clone(stored), func(s string) bool { return names.Covers(cmp.Or(t.Source, ">"), s) })
 		stored = append(stored, destinationFilter(t.Destination))
+	}
+	return stored
+}
+
+// checkSubjects returns an error for a filter that cannot match any new message of the stream,
+// because a group with such a filter would wait silently.
+func checkSubjects(filters []string, stream jetstream.StreamConfig) error {
+	stored := storedSubjects(stream)
+	if stored == nil {
+		return nil
 	}
 	for _, filter := range filters {
 		if !slices.ContainsFunc(stored, func(s string) bool { return filtersOverlap(s, filter) }) {

@@ -55,5 +55,13 @@ func removeStates(ctx context.Context, a *cli.App, js jetstream.JetStream, g con
 	if isOwn && HasOnlyStates(a, stream.CachedInfo().Config) {
 		return js.DeleteStream(ctx, g.OutputStream)
 	}
-	return stream.Purge(ctx, jetstream.WithPurgeSubject(consumerecord.AllStates(g.OutputProgress)))
+
+	// The states come first, because the other records protect them.
+	progress := g.OutputProgress
+	for _, subjects := range []string{consumerecord.AllStates(progress), consumerecord.AllShapes(progress), consumerecord.KeyFormSubject(progress)} {
+		if err := stream.Purge(ctx, jetstream.WithPurgeSubject(subjects)); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -25,8 +25,9 @@ func newConsumerState(a *cli.App) *cobra.Command {
 the states of all keys. The command shows only what is stored, and needs no running member.
 A Go program keeps states with consume.Config.State.
 
-The exit code is 4 if the key has no state, or the group keeps none. The user needs the
-permission to read the states, which permissions --state prints.`,
+The exit code is 4 if the key has no state, or the group keeps none. It is 2 for a key
+that no message can have, such as one with a dot if the keys are tokens of a subject. The
+user needs the permission to read the states, which permissions --state prints.`,
 		Example: `  fabric-node consumer state -k shop billing ada
   fabric-node consumer state -k shop billing -o json | jq '.states[].key'`,
 		Args: cli.Exactly(1, 2, "GROUP [KEY]"),

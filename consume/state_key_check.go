@@ -1,0 +1,131 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/internal/base/advice"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/consumerecord"
+)
+
+// sampledKeys is how many keys of the states a new group looks at. At least half of all keys change
+// with the number of partitions.
+const sampledKeys = 32
+
+// checkKeysContinue refuses a new group that would give other keys to the states which a former
+// group has left. Each state would begin at zero again, beside the old one.
+func (gs *groupSetup) checkKeysContinue(ctx context.Context, stream jetstream.StreamConfig) error {
+	if !gs.cfg.State {
+		return nil
+	}
+	if exists, err := gs.groupExists(ctx); exists || err != nil {
+		return err
+	}
+	reader := stateReader{streamClient: gs.output.client, progress: gs.cfg.Output.Progress}
+	keys, err := reader.sampleKeys(ctx)
+	if err != nil || len(keys) == 0 {
+		return err
+	}
+	old, hasForm, err := reader.readKeyForm(ctx)
+	if err != nil {
+		return err
+	}
+
+	// The keys themselves show a transform that renames subjects. They are also all that there is
+	// if only 0.23.0 has stored the states.
+	canExist := func(key string) bool { return checkKey(key, gs.cfg.KeyToken, storedSubjects(stream)) == nil }
+	var why string
+	if !slices.ContainsFunc(keys, canExist) {
+		why = "no message could have their keys"
+	}
+	if hasForm {
+		why = cmp.Or(keyChange(old, gs.keyForm), why)
+	} else if slices.ContainsFunc(keys, func(key string) bool { return hasOutdatedNumber(key, stream) }) {
+		why = "their keys have the partition numbers of another transform"
+	}
+	if why == "" {
+		return nil
+	}
+
+	purge := advice.Target{}.NATS("stream purge %s --subject %s", reader.name, consumerecord.AllStates(reader.progress))
+	return fmt.Errorf("%w: a former group %s has left states, such as that of %q, which would get other keys, because %s; "+
+		`keep the former key and partitioning, or see "States and new keys" in docs/reference/consumer-groups.md; `+
+		"to begin at zero instead, delete all states permanently: %s", ErrMismatch, gs.cfg.Group, truncate(keys[0], maxFailureBytes/4), why, purge)
+}
+
+// hasOutdatedNumber reports whether key is a whole subject to which the stream's transform would
+// now give another partition number.
+func hasOutdatedNumber(key string, stream jetstream.StreamConfig) bool {
+	return slices.ContainsFunc(transformedNumbers(stream), func(n consumerecord.PartitionNumber) bool {
+		filter := &consumerecord.Filter{PartitionToken: n.Token}
+		part := partitionOfMessage(filter, &Message{Subject: key}, n.Partitions)
+		return n.Partitions > 0 && hasWrongNumber(numberingsOf(stream, n.Token), key, part, n.Partitions)
+	})
+}
+
+// sampleKeys returns up to sampledKeys keys that have a state.
+func (r stateReader) sampleKeys(ctx context.Context) (keys []string, err error) {
+	last, err := r.getMsg(ctx, map[string]any{"last_by_subj": consumerecord.AllStates(r.progress)})
+	if err != nil || last.Seq == 0 {
+		return nil, err
+	}
+
+	errEnough := errors.New("the sample is complete")
+	err = r.scan(ctx, jetstream.ConsumerConfig{HeadersOnly: true}, func(key string, m *Message) error {
+		if m.Header.Get("Nats-Msg-Size") != "0" {
+			keys = append(keys, key)
+		}
+		if len(keys) == sampledKeys {
+			return errEnough
+		}
+		return nil
+	})
+	if errors.Is(err, errEnough) {
+		err = nil
+	}
+	return keys, err
+}
+
+func (r stateReader) readKeyForm(ctx context.Context) (form consumerecord.KeyForm, found bool, err error) {
+	m, err := r.getMsg(ctx, map[string]any{"last_by_subj": consumerecord.KeyFormSubject(r.progress)})
+	form, found = consumerecord.ParseKeyForm(m.Data)
+	return form, found, err
+}
+
+// checkAbsentKey returns a *NameError if a key without a state can never have one.
+//
+// It asks the KeyForm first, because a reader of states may lack the permission to look at the
+// input stream. That record can be outdated, so only the current settings refuse a key.
+func (r stateReader) checkAbsentKey(ctx context.Context, key string) (err error) {
+	form, hasForm := r.keyForm, r.keyForm.Input != ""
+	if !hasForm {
+		form, hasForm, err = r.readKeyForm(ctx)
+	}
+	if err != nil || hasForm && checkKey(key, form.KeyToken, form.Subjects) == nil {
+		return err
+	}
+
+	e, err := inside.Host(r.node).Session.Bucket().Get(ctx, consumerecord.StartKey(r.group))
+	start, ok := consumerecord.ParseStart(e.Value)
+	if err != nil || !ok || start.Stream == "" {
+		return err
+	}
+	if err := checkKey(key, start.KeyToken, nil); err != nil || !hasForm {
+		return err
+	}
+
+	input, err := streamClient{r.node, r.js, start.Stream}.info(ctx)
+	if errors.Is(err, errNotPermitted) || errors.Is(err, ErrNoStream) {
+		return nil // the key may be right
+	}
+	if err != nil {
+		return err
+	}
+	return checkKey(key, start.KeyToken, storedSubjects(input.Config))
+}
