@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"strings"
 	"sync/atomic"
@@ -104,11 +105,14 @@ func TestConsumerState(t *testing.T) {
 
 		shop.expect(exit.OK, "consumer state billing ada -o ndjson", `{"Orders":3}`)
 		shop.expect(exit.NotFound, "consumer state billing eve", "has no state")
+		shop.expect(exit.Usage, "consumer state billing ada.king", "ends at its first dot")
+		shop.expect(exit.Usage, "consumer retry billing --key ada.king", "ends at its first dot")
 		shop.expect(exit.OK, "consumer state billing -o table", `\u001bred`, `{"Orders":3}`)
 		shop.expect(exit.OK, "consumer state billing -o ndjson", `{"key":"ada","state":{"Orders":3}},{"key":"bob",`)
 		shop.expect(exit.OK, "consumer show billing -o table", "3 keys, 36 bytes")
 		shop.expect(exit.OK, "consumer show billing -o ndjson", `"states":{"keys":3,"bytes":36}`)
 		shop.expect(exit.Usage, "consumer reset billing --from start --yes", "nats stream purge "+billingStates)
+		shop.expect(exit.Usage, "consumer reset billing --from 3 --yes", "would lack the 2 messages")
 	})
 }
 
@@ -157,5 +161,23 @@ func TestFabricDeleteNamesTheStates(t *testing.T) {
 				t.Errorf("stream %s exists: %t, want %t", name, got, want)
 			}
 		}
+	})
+}
+
+func TestDoctorWarnsOfALargeStreamWithStates(t *testing.T) {
+	natstest.Medium(t)
+	withStateShop(t, func(t *testing.T, shop *stateShop) {
+		shop.order("ada")
+		shop.count("billing", consume.Output{Stream: "BILLS", Progress: "bills.progress"})()
+		var size atomic.Int64
+		defer shop.server.Intercept("$JS.API.STREAM.INFO.BILLS", func([]byte) []byte {
+			return fmt.Appendf(nil, `{"state":{"bytes":%d}}`, size.Load())
+		})()
+
+		size.Store(999_999_999)
+		shop.expect(exit.OK, "doctor")
+
+		size.Store(1_000_000_000)
+		shop.expect(exit.Failure, "doctor", "stream BILLS has states and 1.0 GB")
 	})
 }

@@ -13,11 +13,19 @@ import (
 // minMembersToPartition is the size from which a consumer group saves much traffic with a partitioned stream.
 const minMembersToPartition = 4
 
-// noteConsumerGroups remembers the streams that the consumer groups among entries read, and which of them are partitioned.
+// illegalInStreamName has the characters that a stream's name cannot have.
+const illegalInStreamName = ".*> \t\r\n"
+
+// noteConsumerGroups remembers the streams that the consumer groups among entries read or keep
+// states in, and which groups are partitioned.
 func (d *doctor) noteConsumerGroups(entries []kv.Entry) {
+	d.stateStreams = map[string]bool{}
 	for _, g := range consumerecord.ParseGroups(entries) {
-		if stream := g.Start.Stream; !strings.ContainsAny(stream, ".*> \t\r\n") && !slices.Contains(d.streams, stream) {
+		if stream := g.Start.Stream; !strings.ContainsAny(stream, illegalInStreamName) && !slices.Contains(d.streams, stream) {
 			d.streams = append(d.streams, stream)
+		}
+		if stream := g.States.Stream; stream != "" && !strings.ContainsAny(stream, illegalInStreamName) {
+			d.stateStreams[stream] = true
 		}
 		if g.Start.Filter.Partitioned() {
 			d.partitionedGroups = append(d.partitionedGroups, g.Name)
