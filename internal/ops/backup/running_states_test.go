@@ -2,10 +2,12 @@ package backup
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -86,4 +88,45 @@ func TestBackupOfRunningStates(t *testing.T) {
 			t.Errorf("the states are %v, want %v", got, want)
 		}
 	})
+}
+
+// After a restore, the group still knows which of two releases is the later one.
+func TestBackupRestoresTheShapesOfStates(t *testing.T) {
+	natstest.Medium(t)
+	type former struct{ Cents int }
+	type later struct{ Cents, Points int }
+	settle := func(a *former) { a.Cents = 0 }
+	withFabric(t, func(t *testing.T, s *site) {
+		s.create(jetstream.StreamConfig{Name: "ORDERS"}, 0)
+		runRelease(s, settle)
+		runRelease(s, func(a *later) { *a = later{Cents: 500, Points: 5} })
+
+		s.loseAndRestore(s.save(s.source()))
+		got := runRelease(s, settle)
+
+		if want := `{"Cents":500,"Points":5}`; got != want {
+			t.Errorf("the former release has left the state %q, want %s", got, want)
+		}
+	})
+}
+
+// runRelease gives a member of the group billing one message, and returns the state of its key.
+func runRelease[T any](s *site, change func(*T)) string {
+	t := s.t
+	cfg := consume.Config{Stream: "ORDERS", Group: "billing", KeyToken: 2, State: true}
+	node := s.join("member")
+	defer node.Leave(s.ctx())
+	natstest.Must(s.js.Publish(s.ctx(), "ORDERS.ada", nil))(t)
+
+	var called atomic.Bool
+	c := natstest.Must(consume.Join(s.ctx(), node, cfg))(t)
+	c.HandleState(natstest.Within(t, 30*time.Second), func(_ context.Context, _ *consume.Message, state *T) error {
+		called.Store(true)
+		change(state)
+		return nil
+	})
+	if !called.Load() {
+		t.Fatal("the handler was not called")
+	}
+	return string(natstest.Must(consume.ReadState[json.RawMessage](s.ctx(), node, cfg, "ada"))(t))
 }
