@@ -2,6 +2,7 @@ package recipes
 
 import (
 	"context"
+	"encoding/json/jsontext"
 	"testing"
 	"time"
 
@@ -11,7 +12,10 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-type account struct{ Cents int }
+type account struct {
+	Cents   int
+	Unknown jsontext.Value `json:",embed"` // keeps the fields that a later release adds
+}
 
 func keepAccounts(ctx context.Context, node *fabric.Node) error {
 	c, err := consume.Join(ctx, node, consume.Config{Stream: "ORDERS", Group: "billing", KeyToken: 2, State: true})
