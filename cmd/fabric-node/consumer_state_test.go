@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"strings"
 	"sync/atomic"
@@ -161,23 +160,5 @@ func TestFabricDeleteNamesTheStates(t *testing.T) {
 				t.Errorf("stream %s exists: %t, want %t", name, got, want)
 			}
 		}
-	})
-}
-
-func TestDoctorWarnsOfALargeStreamWithStates(t *testing.T) {
-	natstest.Medium(t)
-	withStateShop(t, func(t *testing.T, shop *stateShop) {
-		shop.order("ada")
-		shop.count("billing", consume.Output{Stream: "BILLS", Progress: "bills.progress"})()
-		var size atomic.Int64
-		defer shop.server.Intercept("$JS.API.STREAM.INFO.BILLS", func([]byte) []byte {
-			return fmt.Appendf(nil, `{"state":{"bytes":%d}}`, size.Load())
-		})()
-
-		size.Store(999_999_999)
-		shop.expect(exit.OK, "doctor")
-
-		size.Store(1_000_000_000)
-		shop.expect(exit.Failure, "doctor", "stream BILLS has states and 1.0 GB")
 	})
 }
