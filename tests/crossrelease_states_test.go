@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
-	"time"
 
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/fabric"
@@ -47,7 +46,7 @@ func runStateCounter(text string) error {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	node, err := fabric.Join(ctx, fabric.Config{Cluster: "c", PID: cfg.PID, URL: cfg.URL, Lease: 10 * time.Second})
+	node, err := fabric.Join(ctx, fabric.Config{Cluster: "c", PID: cfg.PID, URL: cfg.URL})
 	if err != nil {
 		return err
 	}
