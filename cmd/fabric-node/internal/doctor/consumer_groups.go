@@ -19,13 +19,19 @@ const illegalInStreamName = ".*> \t\r\n"
 // noteConsumerGroups remembers the streams that the consumer groups among entries read or keep
 // states in, and which groups are partitioned.
 func (d *doctor) noteConsumerGroups(entries []kv.Entry) {
+	values := map[string][]byte{}
+	for _, e := range entries {
+		values[e.Key] = e.Value
+	}
+
 	d.stateStreams = map[string]bool{}
 	for _, g := range consumerecord.ParseGroups(entries) {
 		if stream := g.Start.Stream; !strings.ContainsAny(stream, illegalInStreamName) && !slices.Contains(d.streams, stream) {
 			d.streams = append(d.streams, stream)
 		}
-		if stream := g.States.Stream; stream != "" && !strings.ContainsAny(stream, illegalInStreamName) {
-			d.stateStreams[stream] = true
+		states := consumerecord.ParseOutputClaim(values[consumerecord.StateClaimKey(g.Name)])
+		if states.Stream != "" && !strings.ContainsAny(states.Stream, illegalInStreamName) {
+			d.stateStreams[states.Stream] = true
 		}
 		if g.Start.Filter.Partitioned() {
 			d.partitionedGroups = append(d.partitionedGroups, g.Name)
