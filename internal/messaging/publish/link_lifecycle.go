@@ -159,6 +159,7 @@ func (l *Link) AwaitAcked(ctx context.Context) error { return l.awaitAcked(ctx, 
 
 // awaitAcked is AwaitAcked with a timeout as for awaitProgress. If only Standard messages are left,
 // it waits until Config.Timeout after the last ack of a message, or after since if that is later.
+// A busy receiver extends both limits: see turnWait.
 func (l *Link) awaitAcked(ctx context.Context, timeout time.Duration, since time.Time) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -168,7 +169,7 @@ func (l *Link) awaitAcked(ctx context.Context, timeout time.Duration, since time
 			silent := min(time.Since(since), time.Since(l.standard.ackedAt))
 			limit = max(l.pub.cfg.Timeout-silent, time.Nanosecond)
 		}
-		if err := l.awaitProgress(ctx, limit); err != nil {
+		if err := l.awaitProgress(ctx, limit); err != nil && !l.awaitsTurn(ctx, err) {
 			return fmt.Errorf("%s has not acknowledged everything: %w", l.dest.PID, err)
 		}
 	}

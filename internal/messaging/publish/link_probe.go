@@ -45,6 +45,9 @@ func (t *probeTimer) handleAck(now time.Time, progress bool) {
 	*t = probeTimer{due: t.due, interval: t.interval}
 }
 
+// limitBackoff keeps the interval after the next probe within limit.
+func (t *probeTimer) limitBackoff(limit time.Duration) { t.interval = min(t.interval, limit/2) }
+
 // handleBounce records that a message or probe had no subscriber.
 func (t *probeTimer) handleBounce() { t.bounced, t.changed = true, true }
 

@@ -13,6 +13,10 @@ const (
 	stateResumed = 2
 )
 
+// CodeBusy is the Type of a state that answers a probe on a message link, if the receiver's program
+// has taken a message of any sender since the link's previous probe.
+const CodeBusy = "fabBusy"
+
 // AppendState appends the state of a link's receiver.
 func AppendState(b []byte, st window.State) []byte {
 	flags := byte(0)
