@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/errdefs"
+	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
 // A receiverCheck keeps new messages off a link that may have outlived its receiver. A process that
@@ -69,6 +70,16 @@ func (pub *Publisher) HeardFrom(pid, nonce string) {
 	}
 	l.check.nonces = append(l.check.nonces, nonce)
 	l.requestCheck()
+}
+
+// AnnounceRestart publishes an empty frame to all members, in place of a first message. Its nonce
+// makes them check their links to this node's PID before they send on those again.
+func (pub *Publisher) AnnounceRestart() {
+	// The frame counts as repairable, because no Flush must report its loss.
+	frame := Outgoing{Kind: wire.KindMulti, ID: 1, repairable: true}
+	if err := pub.publishAfterQueued(pub.everyone, frame); err != nil {
+		pub.cfg.Logger.Debug("restart not announced", "pid", pub.cfg.PID, "err", err)
+	}
 }
 
 // requestCheck makes a check due. The next Tick begins it, so that senders seldom have to wait.
