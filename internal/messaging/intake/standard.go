@@ -28,7 +28,7 @@ func (l *Link) processStandard(a *Arrival, size uint64) {
 func (l *Link) Release(credit window.Grant) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.win != nil && l.win.Consume(credit.Seq, credit.Bytes) {
+	if l.consume(credit) {
 		l.queueAck()
 	}
 }
@@ -36,13 +36,16 @@ func (l *Link) Release(credit window.Grant) {
 // ReleaseWithheld is Release for credit that the inbox has withheld. Its sender may be waiting or
 // refusing messages, so it learns of even a little within wire.AckDelay.
 func (l *Link) ReleaseWithheld(credit window.Grant) {
+	l.links.admission.recordFreed(credit)
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	ackDue := l.consume(credit)
 	if l.win == nil {
 		return
 	}
 	l.hasNews = true
-	if l.win.Consume(credit.Seq, credit.Bytes) || !l.delayAck() {
+	if ackDue || !l.delayAck() {
 		l.queueAck()
 	}
 }

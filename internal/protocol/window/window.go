@@ -234,6 +234,11 @@ func (r *Receiver) Acked() uint64 { return r.acked }
 // Waiting returns how many messages are accepted and not consumed.
 func (r *Receiver) Waiting() uint64 { return r.acked - r.consumed.Seq }
 
+// Backlog returns the messages and the bytes that are accepted and not consumed.
+func (r *Receiver) Backlog() Grant {
+	return Grant{Seq: r.Waiting(), Bytes: r.bytes - r.consumed.Bytes}
+}
+
 // State returns the ack to send now.
 func (r *Receiver) State() State {
 	r.advertised = r.granted()
