@@ -17,6 +17,14 @@ const (
 // has taken a message of any sender since the link's previous probe.
 const CodeBusy = "fabBusy"
 
+// StateID returns the ID in the tag of a link's state. It repeats for how many messages the
+// receiver has published nacks to the link's sender since the link was opened, except those with
+// CodeBroadcastFull. A tag cannot encode 0.
+func StateID(nacked uint64) uint64 { return nacked + 1 }
+
+// ParseStateID parses the result of [StateID].
+func ParseStateID(id uint64) (nacked uint64) { return max(id, 1) - 1 }
+
 // AppendState appends the state of a link's receiver.
 func AppendState(b []byte, st window.State) []byte {
 	flags := byte(0)
