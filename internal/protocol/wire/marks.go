@@ -4,9 +4,9 @@ import "strings"
 
 // Marks say how the messages of one publish were sent, where their kind does not.
 //
-// Members of release 0.22.0 ignore all three places in which marks travel. A frame has them as the
-// Type of its tag. The probes of a link say whether its publishes are MarkStandard unless they
-// state other marks. A single message outside a link has them in HeaderMarks.
+// A frame has them as the Type of its tag. The probes of a link say whether its publishes are
+// MarkStandard unless they state other marks. A single message outside a link has them in
+// HeaderMarks.
 type Marks uint8
 
 const (

@@ -32,6 +32,15 @@ func TestGoldenStandardMode(t *testing.T) {
 	named, ok := ParseStandardProbe(string(g.Bytes("probe", []byte(StandardProbeType(receiver)))))
 	check("probe", named, ok, receiver)
 
+	wantState := Tag{Kind: KindState, Nonce: receiver, Type: CodeBusy, ID: StateID(3), Secret: "0123456789"}
+	state, ok := ParseTag(string(g.Bytes("state", wantState.Append(nil))))
+	check("tag of a state", state, ok, wantState)
+	check("count of nacks", ParseStateID(state.ID), true, uint64(3))
+
+	wantRestart := Tag{Kind: KindMulti, ID: 1}
+	restart, ok := ParseTag(string(g.Bytes("restart", wantRestart.Append(nil))))
+	check("tag of an empty frame", restart, ok, wantRestart)
+
 	wantPoll := Poll{Nonce: receiver, Serial: 3, Start: 63, Last: 300, Send: send}
 	poll, ok := ParsePoll(g.Bytes("poll", wantPoll.Append(nil)))
 	check("poll", poll, ok, wantPoll)
