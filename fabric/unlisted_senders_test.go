@@ -53,9 +53,7 @@ func TestRestartedGuestGetsSendsBeforeItSpeaks(t *testing.T) {
 func TestSlowReadOfAGuestsSessionDelaysOnlyTheFirstSend(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a, link := joinLink(t, s, "a")
-		guest, _ := joinGuestThatHasSpoken(t, func(pid string, tune ...func(*fabric.Config)) (*fabric.Node, *natstest.Link) {
-			return joinLink(t, s, pid, tune...)
-		}, a)
+		guest, _ := joinGuestThatHasSpoken(t, joinerFor(t, s), a)
 		link.Delay(300 * time.Millisecond)
 
 		began := time.Now()
@@ -78,9 +76,7 @@ func TestSlowReadOfAGuestsSessionDelaysOnlyTheFirstSend(t *testing.T) {
 func TestPlainClientGetsSendsUnderAGuestsFormerPID(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		a := join(t, s, "a", new(idLog).collectReports)
-		guest, _ := joinGuestThatHasSpoken(t, func(pid string, tune ...func(*fabric.Config)) (*fabric.Node, *natstest.Link) {
-			return joinLink(t, s, pid, tune...)
-		}, a)
+		guest, _ := joinGuestThatHasSpoken(t, joinerFor(t, s), a)
 		logHandled(t, guest)
 		sendPattern(t, a, "sq")
 		leave(t, guest)

@@ -13,13 +13,17 @@ import (
 // A joinFunc joins a node over a network path of its own.
 type joinFunc func(pid string, tune ...func(*fabric.Config)) (*fabric.Node, *natstest.Link)
 
+func joinerFor(t *testing.T, s *natstest.Server) joinFunc {
+	return func(pid string, tune ...func(*fabric.Config)) (*fabric.Node, *natstest.Link) {
+		return joinLink(t, s, pid, tune...)
+	}
+}
+
 // onOneServerAndOnThree runs f in fake time on both. On three servers, each node connects to
 // another server than the node before it.
 func onOneServerAndOnThree(t *testing.T, f func(t *testing.T, join joinFunc)) {
 	natstest.RunBubble(t, "one server", func(t *testing.T, s *natstest.Server) {
-		f(t, func(pid string, tune ...func(*fabric.Config)) (*fabric.Node, *natstest.Link) {
-			return joinLink(t, s, pid, tune...)
-		})
+		f(t, joinerFor(t, s))
 	})
 
 	t.Run("three servers", func(t *testing.T) {
@@ -29,11 +33,17 @@ func onOneServerAndOnThree(t *testing.T, f func(t *testing.T, join joinFunc)) {
 			f(t, func(pid string, tune ...func(*fabric.Config)) (*fabric.Node, *natstest.Link) {
 				link := c.Link(joined % memcluster.Size)
 				joined++
-				cfg := fabric.Config{Cluster: "c", PID: fabric.PID(pid), Lease: 5 * time.Second}
+				cfg := fabric.Config{
+					Cluster: "c", PID: fabric.PID(pid), Lease: 5 * time.Second,
+					URL: memcluster.URLs, NATS: link.Options(), Logger: natstest.Logger(t, pid),
+				}
 				for _, change := range tune {
 					change(&cfg)
 				}
-				return joinOverLink(t, link, cfg), link.Link
+
+				n := natstest.Must(fabric.Join(within(t, time.Minute), cfg))(t)
+				t.Cleanup(func() { n.Leave(within(t, time.Second)) }) // fails if its link is still cut
+				return n, link.Link
 			})
 		})
 	})
