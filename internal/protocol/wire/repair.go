@@ -3,7 +3,7 @@ package wire
 import "encoding/binary"
 
 // These are the Types of the tags with which Standard broadcasts are confirmed and repaired. They
-// use kinds that release 0.22.0 knows and then ignores, because they name no link.
+// use the kinds of links, but name no link.
 const (
 	TypePoll     = "fabPoll"     // on KindProbe
 	TypeCopy     = "fabCopy"     // on KindProbe
