@@ -10,24 +10,25 @@ import (
 	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
-const admissionTestSize = 200 << 10
-
-// offerOnNewLink opens a link for a sender, and reports whether it accepts an item.
-func offerOnNewLink(links *Links, sender int, it *wire.Item, now time.Time) (l *Link, accepted bool) {
+// openTestLink opens the link of a sender.
+func openTestLink(links *Links, sender int, now time.Time) *Link {
 	from := fmt.Sprint("sender", sender)
-	tag := wire.Tag{Kind: wire.KindProbe, ID: 1, Secret: from, Seq: 1}
-	links.Probe(from, tag, 0, now)
-	l = links.Find(from, tag)
+	probe := wire.Tag{Kind: wire.KindProbe, ID: 1, Secret: from, Seq: 1}
+	links.Probe(from, probe, 0, now)
+	return links.Find(from, probe)
+}
 
-	tag.Kind = wire.KindLink
-	for a := l.Read(tag, &nats.Msg{Data: wire.AppendItem(nil, it)}, now); a.Next(); {
+// offerFirstItem reports whether l accepts an item.
+func offerFirstItem(l *Link, it *wire.Item, now time.Time) (accepted bool) {
+	frame := &nats.Msg{Data: wire.AppendItem(nil, it)}
+	for a := l.Read(wire.Tag{Kind: wire.KindLink, ID: 1}, frame, now); a.Next(); {
 		accepted = a.Result == Message || a.Result == Reply
 	}
-	return l, accepted
+	return accepted
 }
 
 func TestNewLinkWaitsWhileTheWindowsHoldAnInbox(t *testing.T) {
-	send := &wire.Item{Kind: wire.KindSend, ID: 1, Data: make([]byte, admissionTestSize)}
+	send := &wire.Item{Kind: wire.KindSend, ID: 1, Data: make([]byte, 200<<10)}
 	reply := &wire.Item{Kind: wire.KindReply, ID: 1, Secret: "0123456789"}
 	tests := []struct {
 		name    string
@@ -47,31 +48,32 @@ func TestNewLinkWaitsWhileTheWindowsHoldAnInbox(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			// The message of the last sender exceeds the inbox.
-			size := int64(test.senders-1)*admissionTestSize + 1
-			links := New(Config{Messages: 1000, Bytes: size, Backpressure: true})
+			// All earlier senders are admitted while the inbox is empty, and then overfill it.
+			links := New(Config{Messages: 1000, Bytes: 1 << 20, Backpressure: true})
 			now := time.Now()
 			var earlier []*Link
 			for i := range test.senders {
-				l, accepted := offerOnNewLink(links, i, send, now)
-				if !accepted {
+				earlier = append(earlier, openTestLink(links, i, now))
+			}
+			for i, l := range earlier {
+				if !offerFirstItem(l, send, now) {
 					t.Fatalf("the message of sender %d was refused", i)
 				}
-				earlier = append(earlier, l)
 			}
+
 			if test.expire {
 				const connected = true
 				now = now.Add(2 * wire.LinkIdleTimeout)
 				links.Expire(now, connected, nil)
 			}
 			if test.taken > 0 {
-				offerOnNewLink(links, 100, send, now)
+				openTestLink(links, 100, now)
 			}
 			for _, l := range earlier[:test.taken] {
 				l.Consumed(send.Size())
 			}
 
-			if _, got := offerOnNewLink(links, 101, test.item, now); got != test.want {
+			if got := offerFirstItem(openTestLink(links, 101, now), test.item, now); got != test.want {
 				t.Errorf("a new link accepts its item: %t, want %t", got, test.want)
 			}
 		})
