@@ -5,7 +5,7 @@
 //
 //	Sender    numbers and keeps the publishes (log.go), tracks each member (follower.go), and
 //	          polls and repairs in one goroutine (sender.go, repair.go)
-//	Sequence  holds back what arrives early from one sender (sequence.go)
+//	Sequence  holds back what arrives early from one sender (sequence.go, held_broadcasts.go)
 //
 // Package publish stamps the publishes, and package fabric connects both ends to the view and the
 // inbox. The log, a follower and a Sequence do no I/O and read no clock.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
@@ -72,6 +73,15 @@ func TestSequenceKeepsTheOrder(t *testing.T) {
 		{"a lost last broadcast", func(r *receiver) { r.broadcast(1, 0); r.poll(1, 2, 0) }, []string{"b1"}, 1},
 		{"a copy waits for its poll", func(r *receiver) { r.broadcast(1, 0); r.broadcast(3, 0); r.copyOf(2) }, []string{"b1"}, 0},
 		{"a repaired gap", func(r *receiver) { r.broadcast(1, 0); r.broadcast(3, 0); r.copyOf(2); r.poll(2, 3, 0) }, []string{"b1", "b2", "b3"}, 0},
+		{"a copy comes twice", func(r *receiver) { r.broadcast(1, 0); r.broadcast(3, 0); r.copyOf(2); r.copyOf(2); r.poll(2, 3, 0) }, []string{"b1", "b2", "b3"}, 0},
+		{"two gaps are filled in any order", func(r *receiver) {
+			r.broadcast(4, 0)
+			r.broadcast(6, 0)
+			for _, number := range []uint64{3, 1, 5, 2} {
+				r.copyOf(number)
+			}
+			r.poll(1, 6, 0)
+		}, []string{"b1", "b2", "b3", "b4", "b5", "b6"}, 0},
 		{"a send waits for a broadcast", func(r *receiver) { r.broadcast(1, 0); r.send(2) }, []string{"b1"}, 1},
 		{"a broadcast waits for a send", func(r *receiver) { r.broadcast(1, 1); r.send(0) }, []string{"s1", "b1"}, 0},
 		{"a request waits for both", func(r *receiver) { r.request(1, 1); r.broadcast(1, 0); r.send(1) }, []string{"b1", "s1", "request"}, 0},
@@ -118,5 +128,30 @@ func TestSequenceWithoutMemoryKeepsOnlyTheNextNumber(t *testing.T) {
 	}
 	if got := r.Bytes(); got != 1 {
 		t.Errorf("holds %d publishes, want 1", got)
+	}
+}
+
+// The repair takes milliseconds. If each copy moved the held broadcasts, it would take a minute.
+func TestSequenceRepairsALongGapInLinearTime(t *testing.T) {
+	const gap, limit = 100_000, 5 * time.Second
+	var s Sequence[struct{}]
+	s.AddPoll(wire.Poll{Start: 1, Last: 2 * gap})
+	for n := range uint64(gap) {
+		s.AddBroadcast(Held[struct{}]{Number: gap + 1 + n}, 1, true)
+	}
+
+	began := time.Now()
+	for n := range uint64(gap) {
+		s.AddBroadcast(Held[struct{}]{Number: 1 + n}, 0, true)
+		for ok := true; ok; {
+			_, ok = s.Next(func(wire.LinkPosition) bool { return true })
+		}
+		if time.Since(began) > limit {
+			t.Fatalf("%d copies took %v, want all %d in that time", n, limit, gap)
+		}
+	}
+
+	if !s.Has(2 * gap) {
+		t.Errorf("the position is %+v, want all broadcasts delivered", s.Position())
 	}
 }
