@@ -44,7 +44,8 @@ type Host struct {
 	// CloseInbox makes the node reject further messages to its PID, because nothing will read them.
 	CloseInbox func()
 	// FinishSends is for a member that no longer reads its inbox, and is about to leave. It waits
-	// for the acknowledgements of Reliable and large messages, until ctx or the lease ends, and
-	// passes the rest to OnUndeliverable. It returns how many were undeliverable during the call.
+	// for the acknowledgements of its messages and for members that lack a broadcast, as Leave
+	// does, until ctx or the lease ends. It passes the unacknowledged messages to OnUndeliverable,
+	// and returns how many were undeliverable during the call.
 	FinishSends func(ctx context.Context) (undelivered int)
 }

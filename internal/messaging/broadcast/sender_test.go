@@ -18,7 +18,7 @@ const (
 	timeout   = 5 * time.Second
 )
 
-var web = Member{PID: "web", Nonce: "first1"}
+var web = Member{PID: "web", Nonce: "first1", Inc: 1}
 
 // A fixture is a Sender with a view that the test sets. It records what the Sender puts out.
 type fixture struct {
@@ -258,6 +258,46 @@ func TestMemberThatFailedBeforeTheFirstBroadcastIsOwedIt(t *testing.T) {
 	})
 }
 
+func TestMemberThatWasAbsentAtTheJoin(t *testing.T) {
+	tests := []struct {
+		name      string
+		listed    Member
+		wantStart uint64
+	}{
+		{"it returns", web, 1},
+		{"a successor takes its PID", Member{PID: web.PID, Nonce: "second", Inc: 2}, 3},
+	}
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			withSender(t, func(t *testing.T, f *fixture) {
+				f.list()
+				f.AddAbsent(web.PID, web.Inc, retention)
+				f.broadcast(2, 10)
+
+				// The process is connected, and asks where to start before the view lists it.
+				f.HandlePosition(web.PID, wire.Position{Nonce: test.listed.Nonce, NeedsPoll: true})
+				f.list(test.listed)
+
+				want := []wire.Poll{{Nonce: test.listed.Nonce, Serial: 1, Start: test.wantStart, Last: 2}}
+				if !slices.Equal(f.polls, want) {
+					t.Errorf("got the polls %+v, want %+v", f.polls, want)
+				}
+			})
+		})
+	}
+}
+
+func TestMissingMemberIsNotAbandonedWhileItsPollIsInFlight(t *testing.T) {
+	withSender(t, func(t *testing.T, f *fixture) {
+		f.broadcast(1, 10)
+		f.HandleBounce(web.PID)
+
+		f.BeginFlush()
+		f.Abandon(errdefs.ErrClosed)
+		wantNumbers(t, "the reports", f.reports)
+	})
+}
+
 func TestSilentMemberIsGivenUp(t *testing.T) {
 	withSender(t, func(t *testing.T, f *fixture) {
 		f.broadcast(2, 10)
@@ -287,7 +327,7 @@ func TestAwaitConfirmed(t *testing.T) {
 			withSender(t, func(t *testing.T, f *fixture) {
 				f.broadcast(1, 10)
 				began, result := time.Now(), make(chan error, 1)
-				go func() { result <- f.AwaitConfirmed(t.Context()) }()
+				go func() { result <- f.AwaitConfirmed(t.Context(), f.BeginFlush()) }()
 				sleep(time.Second)
 				test.react(f)
 
