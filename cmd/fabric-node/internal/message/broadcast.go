@@ -19,8 +19,9 @@ func NewBroadcast(a *cli.App) *cobra.Command {
 DATA may be - to read stdin, or "" for an empty message. An empty fabric is not an error.
 
 The command waits until each connected member has confirmed the message, and exits with 5
-if one has not within --timeout. A member that is reconnecting can miss the message without
-an error. With --mode acked, the command also fails for such a member while it is listed.
+if one has not within --timeout. It waits up to 2 s for a member that is not connected. If
+that member stays away, it has most likely crashed, so the command warns and exits with 0.
+With --mode acked, the command fails for such a member if it is still listed or returns.
 With --mode durable, members with a mailbox receive the message even if they are down.
 With --mode fast, the command waits for no member.`,
 		Example: `  fabric-node broadcast -k shop "reload"
