@@ -22,7 +22,18 @@ type ledger struct {
 	messages []*message    // by ID, from 1
 	handled  map[*process][]uint64
 	reports  map[report]int
+
+	joined  map[*process]time.Time
+	left    map[*process]time.Time // when an orderly Leave has returned
+	lapses  map[*process][]lapse
+	givenUp map[report]bool // the sender has left, and has logged that the member was disconnected
 }
+
+// A lapse is a time without a lease. Its end is zero while it lasts.
+type lapse struct{ begin, end time.Time }
+
+// viewDelay is the longest that the test expects a view to lag behind a join or a lease.
+const viewDelay = 10 * time.Second
 
 type pair struct{ from, to *process }
 
@@ -34,15 +45,21 @@ type report struct {
 }
 
 type message struct {
-	from   *process
-	to     fabric.PID
-	at     time.Time
-	owedTo []*process
-	failed bool // its call has returned an error, so it may arrive at any time or never
+	from     *process
+	producer *producer
+	to       fabric.PID
+	at       time.Time
+	owedTo   []*process // the receivers that the sender's view has listed at some time
+	unlisted []*process // the other members among the receivers
+	failed   bool       // its call has returned an error, so it may arrive at any time or never
+	refused  bool       // its call has given up on the busy receiver
 }
 
 func newLedger() *ledger {
-	return &ledger{listed: map[pair]bool{}, handled: map[*process][]uint64{}, reports: map[report]int{}}
+	return &ledger{
+		listed: map[pair]bool{}, handled: map[*process][]uint64{}, reports: map[report]int{},
+		joined: map[*process]time.Time{}, left: map[*process]time.Time{}, lapses: map[*process][]lapse{}, givenUp: map[report]bool{},
+	}
 }
 
 func (l *ledger) add(p *process) {
@@ -50,6 +67,7 @@ func (l *ledger) add(p *process) {
 	defer l.mu.Unlock()
 	l.all = append(l.all, p)
 	l.alive = append(l.alive, p)
+	l.joined[p] = time.Now()
 }
 
 func (l *ledger) remove(p *process) {
@@ -64,31 +82,62 @@ func (l *ledger) running() []*process {
 	return slices.Clone(l.alive)
 }
 
-func (l *ledger) processCount() int {
+func (l *ledger) leave(p *process) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.all)
+	l.left[p] = time.Now()
 }
 
-// begin returns the ID for a call. The message is owed to each receiver that the sender's view has
-// listed at some time, even if it does not now.
-func (l *ledger) begin(from *process, to fabric.PID) uint64 {
+func (l *ledger) giveUp(from *process, to fabric.PID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.givenUp[report{from: from, to: to}] = true
+}
+
+func (l *ledger) loseLease(p *process) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.lapses[p] = append(l.lapses[p], lapse{begin: time.Now()})
+}
+
+func (l *ledger) regainLease(p *process) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i := range l.lapses[p] {
+		if lapse := &l.lapses[p][i]; lapse.end.IsZero() {
+			lapse.end = time.Now()
+		}
+	}
+}
+
+// begin returns the ID for a call.
+func (l *ledger) begin(from *producer, to fabric.PID) uint64 {
 	view := from.node.View()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	m := &message{from: from, to: to, at: time.Now()}
+	m := &message{from: from.process, producer: from, to: to, at: time.Now()}
 	for _, p := range l.alive {
-		isListed := func(member fabric.Member) bool { return member.Incarnation == p.node.Incarnation() }
-		if slices.ContainsFunc(view.Members, isListed) {
-			l.listed[pair{from: from, to: p}] = true
-		}
-		if p != from && l.listed[pair{from: from, to: p}] && (to == fabric.Everyone || to == p.node.PID()) {
+		key := pair{from: m.from, to: p}
+		l.listed[key] = l.listed[key] || slices.ContainsFunc(view.Members, func(member fabric.Member) bool {
+			return member.PID == p.node.PID() && member.Incarnation == p.node.Incarnation()
+		})
+		switch {
+		case p == m.from || to != fabric.Everyone && to != p.node.PID():
+		case l.listed[key]:
 			m.owedTo = append(m.owedTo, p)
+		case p.isMember:
+			m.unlisted = append(m.unlisted, p)
 		}
 	}
 	l.messages = append(l.messages, m)
 	return uint64(len(l.messages))
+}
+
+func (l *ledger) refuse(id uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.messages[id-1].refused = true
 }
 
 // end records the result of a call. A broadcast in parts can fail for some members only.
@@ -136,7 +185,7 @@ type arrival struct {
 	id  uint64
 }
 
-// check fails the test for duplicates, for late messages and for silent losses.
+// check fails the test for duplicates, late messages, silent losses and refused sends.
 func (l *ledger) check(t *testing.T) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -156,21 +205,49 @@ func (l *ledger) check(t *testing.T) {
 	}
 }
 
+// isOwed reports whether the guarantee covers m at p. It also covers a member that was reconnecting
+// when the sender joined, unless that member has lost its lease in the same outage.
+func (l *ledger) isOwed(m *message, p *process) bool {
+	if slices.Contains(m.owedTo, p) {
+		return true
+	}
+	joinedEarlier := l.joined[p].Before(m.from.began)
+	return slices.Contains(m.unlisted, p) && joinedEarlier && !l.lacksLease(p, m.from.began, m.at.Add(viewDelay))
+}
+
+// mayEndInSilence reports whether the end of its sender excuses the loss of m at p. After an
+// orderly end, only a broadcast may be lost, at a member that was logged or had no lease.
+func (l *ledger) mayEndInSilence(m *message, p *process) bool {
+	left, orderly := l.left[m.from]
+	if !orderly {
+		return !slices.Contains(l.alive, m.from)
+	}
+	logged := l.givenUp[report{from: m.from, to: p.node.PID()}]
+	return m.to == fabric.Everyone && (logged || l.lacksLease(p, m.at, left))
+}
+
+// lacksLease reports whether p had no lease at some time from begin to end.
+func (l *ledger) lacksLease(p *process, begin, end time.Time) bool {
+	return slices.ContainsFunc(l.lapses[p], func(lapse lapse) bool {
+		return !lapse.begin.After(end) && (lapse.end.IsZero() || !lapse.end.Before(begin))
+	})
+}
+
 func (l *ledger) checkArrivals(fail func(string, uint64, *process)) map[arrival]bool {
 	arrived := map[arrival]bool{}
 	for _, p := range l.all {
-		latest := map[*process]uint64{}
+		latest := map[*producer]uint64{}
 		for _, id := range l.handled[p] {
 			m, key := l.messages[id-1], arrival{pid: p.node.PID(), id: id}
 			wasTold := m.failed || l.reports[report{from: m.from, to: key.pid, id: id}] > 0
 			switch {
 			case arrived[key]:
 				fail("came twice", id, p)
-			case id < latest[m.from] && !wasTold && slices.Contains(m.owedTo, p):
+			case id < latest[m.producer] && !wasTold && l.isOwed(m, p):
 				fail("came late", id, p)
 			}
 			arrived[key] = true
-			latest[m.from] = max(latest[m.from], id)
+			latest[m.producer] = max(latest[m.producer], id)
 		}
 	}
 	return arrived
@@ -179,8 +256,11 @@ func (l *ledger) checkArrivals(fail func(string, uint64, *process)) map[arrival]
 func (l *ledger) checkLosses(arrived map[arrival]bool, fail func(string, uint64, *process)) (owed, reported int) {
 	for i, m := range l.messages {
 		id := uint64(i + 1)
-		for _, p := range m.owedTo {
-			if m.failed || !slices.Contains(l.alive, m.from) || !slices.Contains(l.alive, p) {
+		for _, p := range slices.Concat(m.owedTo, m.unlisted) {
+			if m.refused && slices.Contains(l.alive, p) {
+				fail("was refused although the program was taking messages", id, p)
+			}
+			if m.failed || !l.isOwed(m, p) || !slices.Contains(l.alive, p) || l.mayEndInSilence(m, p) {
 				continue
 			}
 			owed++

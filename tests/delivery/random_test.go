@@ -5,8 +5,11 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -39,6 +42,11 @@ func TestRandomDelivery(t *testing.T) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			memcluster.Bubble(t, func(t *testing.T, c *memcluster.Cluster) {
 				r := &run{t: t, cluster: c, seed: seed, dice: rand.New(rand.NewPCG(seed, 0)), ledger: newLedger()}
+				r.mode = []fabric.Mode{fabric.Standard, fabric.Reliable}[seed%2]
+				if seed/2%2 == 1 {
+					r.busy = members[len(members)-1]
+				}
+				t.Logf("mode %v, busy receiver %q", r.mode, r.busy)
 				r.play()
 			})
 		})
@@ -52,6 +60,12 @@ type run struct {
 	seed    uint64
 	dice    *rand.Rand
 	ledger  *ledger
+
+	mode fabric.Mode // of all processes
+	busy fabric.PID  // the member with a small inbox and a slow handler, or empty
+
+	started  atomic.Uint64 // counts the processes
+	visitors sync.WaitGroup
 }
 
 func (r *run) play() {
@@ -60,17 +74,21 @@ func (r *run) play() {
 	}
 	time.Sleep(time.Second)
 
-	// The faults take turns in coming first, so that a few seeds have all of them.
+	// The faults take turns in coming first, so that a few seeds have all of them. Each round of
+	// seeds begins one fault later, so that each fault comes first in each mode.
+	count := uint64(len(faults))
 	for i := range faultsInARun {
 		f := faults[r.dice.IntN(len(faults))]
 		if i == 0 {
-			f = faults[r.seed%uint64(len(faults))]
+			f = faults[(r.seed+r.seed/count)%count]
 		}
 		r.t.Logf("%s: %s", time.Now().Format(clock), f.name)
+		r.startVisitor(i)
 		f.inject(r)
 		time.Sleep(r.duration(5 * time.Second))
 	}
 
+	r.visitors.Wait()
 	for _, p := range r.ledger.running() {
 		p.stopSending()
 	}
@@ -82,16 +100,18 @@ func (r *run) play() {
 	}
 }
 
-// sendLastBroadcasts checks that no fault has left a process deaf, not even the guest.
+// sendLastBroadcasts checks that no fault has left a process deaf, not even a guest.
+// A Reliable broadcast goes only to members.
 func (r *run) sendLastBroadcasts() {
 	running := r.ledger.running()
 	for _, from := range running {
-		id := r.ledger.begin(from, fabric.Everyone)
+		id := r.ledger.begin(&producer{process: from}, fabric.Everyone)
 		natstest.Check(r.t, from.node.SendMsg(r.t.Context(), &fabric.Message{To: fabric.Everyone, ID: id}))
 		time.Sleep(100 * time.Millisecond)
 
 		for _, to := range running {
-			if to != from && !r.ledger.hasHandled(to, id) {
+			isAddressed := to.isMember || !to.passive && r.mode == fabric.Standard
+			if to != from && isAddressed && !r.ledger.hasHandled(to, id) {
 				r.t.Errorf("%s has not got the last broadcast of %s", to.name, from.name)
 			}
 		}
@@ -102,8 +122,11 @@ func (r *run) duration(limit time.Duration) time.Duration {
 	return time.Duration(r.dice.Int64N(int64(limit)))
 }
 
+// anyProcess returns a process that is no visitor.
 func (r *run) anyProcess() *process {
-	running := r.ledger.running()
+	running := slices.DeleteFunc(r.ledger.running(), func(p *process) bool {
+		return !slices.Contains(append(members, guest), p.node.PID())
+	})
 	p := running[r.dice.IntN(len(running))]
 	r.t.Log("  of", p.name)
 	return p
@@ -165,5 +188,10 @@ func (r *run) deleteBucket() {
 
 	for name := range js.KeyValueStoreNames(r.t.Context()).Name() {
 		natstest.Check(r.t, js.DeleteKeyValue(r.t.Context(), name))
+	}
+
+	// All leases are gone now, although a process that is cut off learns that much later.
+	for _, p := range r.ledger.running() {
+		r.ledger.loseLease(p)
 	}
 }
