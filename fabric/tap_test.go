@@ -126,9 +126,9 @@ func TestTapDefault(t *testing.T) {
 	if err := stop(); !errors.Is(err, context.Canceled) {
 		t.Errorf("ended with %v", err)
 	}
-	for _, err := range b.Tap(ctx, "x") {
+	for _, err := range b.Tap(ctx, "z") {
 		if !isNameError(err) {
-			t.Errorf("class x: %v", err)
+			t.Errorf("class z: %v", err)
 		}
 	}
 	b.transport.close()

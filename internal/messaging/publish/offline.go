@@ -52,6 +52,7 @@ func (pub *Publisher) ExpireOffline(now time.Time) (waits bool) {
 
 func (pub *Publisher) reportExpired(expired []*packet) {
 	for _, p := range expired {
+		pub.countLostToTopic(p)
 		p.reportFailures(errdefs.ErrDisconnected, pub.cfg.OnFailure)
 	}
 }

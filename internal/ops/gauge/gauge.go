@@ -53,7 +53,7 @@ var (
 	StreamHandled  = &Family{Name: "stream_messages_handled", Help: "Messages that this process has handled successfully as a member of the consumer group.", Labels: []string{"group"}, Counter: true}
 	Sent           = &Family{Name: "messages_sent", Help: "Messages that this process has sent.", Counter: true}
 	Received       = &Family{Name: "messages_received", Help: "Messages that have arrived in the inbox.", Counter: true}
-	MessagesLost   = &Family{Name: "messages_lost", Help: "Messages that were not handled. The reasons are the fields of the same name in fabric.Stats.", Labels: []string{"reason"}, Counter: true}
+	MessagesLost   = &Family{Name: "messages_lost", Help: "Messages that were not handled. The reasons are the fields of the same name in fabric.Stats. The reason missed counts events, each for any number of messages to topics.", Labels: []string{"reason"}, Counter: true}
 	Inbox          = &Family{Name: "inbox_messages", Help: "Messages waiting in the inbox."}
 	InboxLimit     = &Family{Name: "inbox_limit_messages", Help: "The capacity of the inbox."}
 )
@@ -147,6 +147,7 @@ func (s *Source) Read() (all []Sample) {
 	add(MessagesLost, float64(stats.Undeliverable), "undeliverable")
 	add(MessagesLost, float64(stats.Rejected), "rejected")
 	add(MessagesLost, float64(stats.Dropped), "dropped")
+	add(MessagesLost, float64(stats.Missed), "missed")
 	add(MessagesLost, float64(stats.Expired), "expired")
 	add(MessagesLost, float64(stats.Invalid), "invalid")
 	if !inbox.Off {

@@ -26,7 +26,7 @@ var tapSideEffects = map[string]string{
 }
 
 // TapClasses are the classes of messages that tap can show.
-var TapClasses = []string{"u", "b", "g", "q", "r", "y", "kv"}
+var TapClasses = []string{"u", "b", "g", "q", "r", "x", "y", "kv"}
 
 // NewTap returns the command tap.
 func NewTap(a *cli.App) *cobra.Command {
@@ -48,6 +48,7 @@ receiver. That has a side effect for some of the classes of --class:
   g   topics: a query to a topic without subscribers waits
   q   anycasts: a request to a service that nobody serves waits
   r   replies: a crashed member is noticed only when its lease expires
+  x   the reports by which a topic's subscribers notice lost messages
   y   the fabric's own signals: its first start takes one lease longer
   kv  changes of the bucket`,
 		Example: `  fabric-node tap -k shop --print
@@ -76,7 +77,7 @@ receiver. That has a side effect for some of the classes of --class:
 			})
 		}),
 	}
-	cmd.Flags().StringSliceVar(&classes, "class", classes, "listen to these `CLASSES` of u, b, g, q, r, y and kv")
+	cmd.Flags().StringSliceVar(&classes, "class", classes, "listen to these `CLASSES` of u, b, g, q, r, x, y and kv")
 	cmd.Flags().BoolVar(&print, "print", false, "show the contents of messages")
 	return cmd
 }

@@ -1,0 +1,9 @@
+package topics
+
+import (
+	"testing"
+
+	"github.com/natsfabric/natsfabric/internal/natstest/testenv"
+)
+
+func TestMain(m *testing.M) { testenv.Main(m) }
