@@ -127,7 +127,7 @@ func (r *run) duration(limit time.Duration) time.Duration {
 	return time.Duration(r.dice.Int64N(int64(limit)))
 }
 
-func (r *run) mendRoutes() {
+func (r *run) restoreRoutes() {
 	r.cluster.ResetRoutes()
 	r.cluster.Heal()
 }
@@ -141,7 +141,7 @@ var faults = []struct {
 	{"the routes of a server lose what they hold", func(r *run) {
 		r.cluster.Isolate(r.dice.IntN(memcluster.Size))
 		time.Sleep(r.duration(8 * time.Second))
-		r.mendRoutes()
+		r.restoreRoutes()
 	}},
 	{"a server loses its power", func(r *run) {
 		server := r.dice.IntN(memcluster.Size)
@@ -172,7 +172,7 @@ var faults = []struct {
 		time.Sleep(r.duration(2 * time.Second))
 		r.running[i].leave(r.t, false)
 		time.Sleep(silenceTime - noticeTime)
-		r.mendRoutes()
+		r.restoreRoutes()
 		r.restart(i)
 	}},
 }
@@ -182,5 +182,5 @@ func (r *run) breakRoute(outage time.Duration) {
 	from := r.dice.IntN(memcluster.Size)
 	r.cluster.BreakOneWay(from, (from+1+r.dice.IntN(memcluster.Size-1))%memcluster.Size)
 	time.Sleep(outage)
-	r.mendRoutes()
+	r.restoreRoutes()
 }
