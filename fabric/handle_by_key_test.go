@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/coordination/inside"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
@@ -126,12 +127,12 @@ func TestHandleByKeyLetsARunningWorkerContinue(t *testing.T) {
 	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
 		const messages = 1000
 		b := join(t, s, "b")
-		var mu sync.Mutex               // guards handledBy
-		var handledBy []context.Context // each worker has a context of its own
-		go b.HandleByKey(t.Context(), 8, keyIsType, func(ctx context.Context, _ *fabric.Message) ([]byte, error) {
+		var mu sync.Mutex      // guards handledBy
+		var handledBy []uint64 // the IDs of the workers' goroutines
+		go b.HandleByKey(t.Context(), 8, keyIsType, func(_ context.Context, _ *fabric.Message) ([]byte, error) {
 			mu.Lock()
 			defer mu.Unlock()
-			handledBy = append(handledBy, ctx)
+			handledBy = append(handledBy, inside.Goroutine())
 			return nil, nil
 		})
 		synctest.Wait()

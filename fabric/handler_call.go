@@ -36,9 +36,10 @@ type handlerCall struct {
 // context.
 type workerState struct {
 	call *handlerCall
-	// ctx is the handler's context, and outcome judges its result. That is nil in a prompt call.
-	ctx     context.Context
-	outcome *work.Outcome
+	ctx  context.Context // the parent of each message's context
+
+	// outcome is that of the worker's latest message. It stays nil in a prompt call.
+	outcome atomic.Pointer[work.Outcome]
 
 	goroutine atomic.Uint64
 	exited    atomic.Bool
@@ -55,6 +56,18 @@ type workerKey struct{}
 func workerOf(ctx context.Context) *workerState {
 	worker, _ := ctx.Value(workerKey{}).(*workerState)
 	return worker
+}
+
+// finishLimit returns the context until whose end a Leave under ctx waits for the worker.
+func (w *workerState) finishLimit(ctx context.Context) context.Context {
+	outcome := w.outcome.Load()
+	if outcome == nil || !w.busy.Load() {
+		return w.ctx
+	}
+	if outcome.Covers(ctx) { // the handler may be waiting for that Leave, even under Held
+		return w.ctx
+	}
+	return outcome.Limit()
 }
 
 // newCall returns a call that reads q, or the node's inbox if q is nil. The caller must call run.
@@ -80,12 +93,9 @@ func (r *handlerRunner) newCall(ctx context.Context, q *handlerQueue, workers in
 	c.follow(r.scope.Ctx, func() { c.stop(ErrClosed) })
 
 	for i := range c.workers {
-		w, ctx := &c.workers[i], c.ctx
-		if c.backlog != nil {
-			ctx, w.outcome = work.NewWorkerOutcome(ctx, &w.busy)
-		}
+		w := &c.workers[i]
 		w.call = c
-		w.ctx = context.WithValue(ctx, workerKey{}, w)
+		w.ctx = context.WithValue(c.ctx, workerKey{}, w)
 	}
 	return c
 }

@@ -84,7 +84,7 @@ func (s *callSet) finishingWorkers(yield func(*workerState) bool) {
 // caller. It waits only briefly for handlers whose contexts have ended, so that one that ignores
 // its context cannot keep the node. It reports whether handlers have used up the time of ctx.
 func (tp *transport) awaitHandlers(ctx context.Context) (timedOut bool) {
-	caller, owner := inside.Goroutine(), workerOf(ctx)
+	caller := inside.Goroutine()
 	var giveUp time.Time
 	running := false
 	_ = tp.poll(ctx, func() bool { // the caller counts what is left
@@ -95,13 +95,7 @@ func (tp *transport) awaitHandlers(ctx context.Context) (timedOut bool) {
 				continue
 			}
 			running = true
-
-			// The handler that owns ctx may be waiting for the caller, even under Held.
-			limit := w.outcome.Context()
-			if w == owner {
-				limit = w.ctx
-			}
-			hasTime = hasTime || limit.Err() == nil
+			hasTime = hasTime || w.finishLimit(ctx).Err() == nil
 		}
 
 		switch {

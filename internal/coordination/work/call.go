@@ -23,26 +23,19 @@ type Call struct {
 // CallIn returns the Call of the innermost handler, job or step to which ctx belongs and that is
 // still running, or nil.
 func CallIn(ctx context.Context) *Call {
-	o, ok := ctx.Value(outcomeKey{}).(*Outcome)
-	if !ok {
+	o := outcomeIn(ctx)
+	if o == nil {
 		return nil
 	}
 
-	// The Call is fetched first, so that Outcome.Of ends it if the function returns meanwhile.
-	if call := o.currentCall(); o.running.Load() {
-		return call
-	}
-	return CallIn(o.ctx)
-}
-
-// currentCall returns the Call that the next use of [Outcome.Of] will end.
-func (o *Outcome) currentCall() *Call {
-	for {
-		if call := o.call.Load(); call != nil {
-			return call
-		}
+	// The Call is stored first, so that Outcome.Of ends it if the function returns meanwhile.
+	if o.call.Load() == nil {
 		o.call.CompareAndSwap(nil, &Call{outcome: o, returned: make(chan struct{})})
 	}
+	if o.returned.Load() {
+		return CallIn(o.Context)
+	}
+	return o.call.Load()
 }
 
 func (c *Call) hasReturned() bool {
@@ -82,7 +75,7 @@ func (t *Tracker) LingerInCall(call *Call, part context.Context, cause error) {
 	select {
 	case <-timer.C:
 	case <-t.overdue:
-	case <-call.outcome.ctx.Done():
+	case <-call.outcome.Done():
 	case <-call.returned:
 	case <-part.Done():
 	}

@@ -90,25 +90,28 @@ func TestLingerKeepsTheLeaseOfADetachedContext(t *testing.T) {
 
 func TestOutcome(t *testing.T) {
 	s := New(t.Context())
-	ctx, outcome := NewOutcome(s.Context())
-	check := func(when string, result, want error) {
+	check := func(when string, f func(context.Context) error, want error) {
 		t.Helper()
-		if got := outcome.Of(result); !errors.Is(got, want) {
-			t.Errorf("%s: Of(%v) = %v, want %v", when, result, got, want)
+		ctx, outcome := NewOutcome(s.Context())
+		if got := outcome.Of(f(ctx)); !errors.Is(got, want) {
+			t.Errorf("%s: Of = %v, want %v", when, got, want)
 		}
 	}
 	failure, lost := errors.New("failure"), errors.New("lost")
+	succeed := func(context.Context) error { return nil }
+	succeedUnderHeld := func(ctx context.Context) error {
+		ChooseHeld(ctx)
+		return nil
+	}
 
-	check("while the context is live", nil, nil)
+	check("while the context is live", succeed, nil)
 	s.Finish(errAsked)
-	check("after its end", nil, errAsked)
-	check("after its end", failure, failure)
+	check("after its end", succeed, errAsked)
+	check("a failure after its end", func(context.Context) error { return failure }, failure)
 
-	ChooseHeld(ctx)
-	check("under Held", nil, nil)
-	check("in the next call", nil, errAsked)
+	check("under Held", succeedUnderHeld, nil)
+	check("in the next call", succeed, errAsked)
 
 	s.Stop(lost)
-	ChooseHeld(ctx)
-	check("after the end of Held", nil, lost)
+	check("after the end of Held", succeedUnderHeld, lost)
 }
