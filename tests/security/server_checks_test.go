@@ -64,14 +64,20 @@ func TestJoinComparesListedStandaloneServers(t *testing.T) {
 		wantRefusal      bool
 	}{
 		"two standalone servers": {other: greeting{"server_id": "B"}, wantRefusal: true},
+		"a standalone server beside a cluster": {
+			other: greeting{"server_id": "B", "cluster": "east"}, wantRefusal: true,
+		},
 		"two hubs of one domain": {
 			connected: greeting{"domain": natstest.RelayDomain}, other: greeting{"server_id": "B", "domain": natstest.RelayDomain},
 			domain: natstest.RelayDomain, wantRefusal: true,
 		},
 
 		"two addresses of one server": {},
-		"a hub and its leaf node":     {other: greeting{"server_id": "B", "jetstream": false}},
-		"a leaf node and its hub":     {connected: greeting{"jetstream": false}, other: greeting{"server_id": "B"}},
+		"two servers of one cluster": {
+			connected: greeting{"cluster": "east"}, other: greeting{"server_id": "B", "cluster": "east"},
+		},
+		"a hub and its leaf node": {other: greeting{"server_id": "B", "jetstream": false}},
+		"a leaf node and its hub": {connected: greeting{"jetstream": false}, other: greeting{"server_id": "B"}},
 		"a hub and a leaf node with a domain of its own": {
 			connected: greeting{"domain": natstest.RelayDomain}, other: greeting{"server_id": "B", "domain": "site"},
 			domain: natstest.RelayDomain,

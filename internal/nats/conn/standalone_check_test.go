@@ -15,7 +15,7 @@ import (
 )
 
 // tests/security has the rules, with a custom dialer. This test uses real sockets.
-func TestFindOtherStandaloneUsesTheProgramsNetDialer(t *testing.T) {
+func TestFindSeparateServerUsesTheProgramsNetDialer(t *testing.T) {
 	natstest.Medium(t)
 	urls := natstest.Start(t).URL() + "," + natstest.Start(t).URL()
 	var dials atomic.Int32
@@ -29,10 +29,10 @@ func TestFindOtherStandaloneUsesTheProgramsNetDialer(t *testing.T) {
 	}))(t)
 	defer cn.Close()
 
-	connected, other := FindOtherStandalone(t.Context(), cn.NC, "")
+	connected, other := FindSeparateServer(t.Context(), cn.NC, "")
 
 	if got, want := connected+","+other, strings.ReplaceAll(urls, "nats://", ""); got != want {
-		t.Errorf("FindOtherStandalone = %s, want %s", got, want)
+		t.Errorf("FindSeparateServer = %s, want %s", got, want)
 	}
 	if got := dials.Load(); got != 2 {
 		t.Errorf("the program's dialer has made %d attempts, want 2", got)
