@@ -414,7 +414,7 @@ func TestPipeRejectsMessagesAfterASignal(t *testing.T) {
 
 			natstest.Check(t, p.Process.Signal(syscall.SIGTERM))
 			natstest.Eventually(t, "a rejected message", func() bool {
-				return strings.Contains(fmt.Sprint(sendAcked()), "inbox full")
+				return strings.Contains(fmt.Sprint(sendAcked()), "has stopped handling messages")
 			})
 		})
 	}

@@ -124,6 +124,9 @@ const (
 	CodeUnknown = "fabNotUnderstood"
 	// CodeInterrupted: the receiver had confirmed the message, and then stopped during its handler.
 	CodeInterrupted = "fabInterrupted"
+	// CodeStopped: the receiver has stopped reading its inbox. For a message that awaits a reply,
+	// the code is the Type of a KindFull, because a sender retries only after that kind.
+	CodeStopped = "fabStopped"
 )
 
 // maxType bounds the type of a message, in bytes. It is fabric.MaxType.
