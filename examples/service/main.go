@@ -1,6 +1,6 @@
 // Command service handles requests until it receives SIGINT or SIGTERM, and then finishes those that it has
 // accepted. Start as many processes as you like: each request goes to one of them.
-// A process also handles the messages that are sent to its PID.
+// A process also handles broadcasts and the messages that are sent to its PID, until it leaves.
 //
 //	go run ./examples/service &
 //	fabric-node anycast -k shop greet Ada
@@ -40,9 +40,13 @@ func serve(ctx context.Context, cfg fabric.Config, handle func(context.Context, 
 	log.Printf("%s serves greet", node.PID())
 	defer node.Leave(ctx)
 
-	parts, ctx := errgroup.WithContext(ctx)
+	// Only Leave ends Handle, so Handle runs outside the errgroup.
+	running, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	go func() { fail(node.Handle(context.WithoutCancel(running), 8, handle)) }()
+
+	parts, ctx := errgroup.WithContext(running)
 	parts.Go(func() error { return node.Serve(ctx, "greet", 8, handle) })
-	parts.Go(func() error { return node.Handle(ctx, 8, handle) })
 	return parts.Wait()
 }
 

@@ -70,6 +70,40 @@ func TestStopFinishesAcceptedMessages(t *testing.T) {
 	})
 }
 
+// While the service finishes a slow request, a broadcast could invalidate what that request reads.
+func TestBroadcastsAreHandledUntilTheServiceLeaves(t *testing.T) {
+	fabrictest.FakeTime(t, func(t *testing.T) {
+		f := fabrictest.New(t)
+		caller, cfg := f.Join("caller"), f.Config("service")
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var broadcasts atomic.Int32
+		ended := make(chan error, 1)
+		go func() {
+			ended <- serve(ctx, cfg, func(_ context.Context, m *fabric.Message) ([]byte, error) {
+				if m.IsRequest() {
+					cancel()
+					time.Sleep(3 * time.Second)
+				} else {
+					broadcasts.Add(1)
+				}
+				return nil, nil
+			})
+		}()
+		time.Sleep(5 * time.Second)
+
+		time.AfterFunc(time.Second, func() { _ = caller.Broadcast(t.Context(), nil) })
+		if _, err := caller.Anycast(t.Context(), "greet", nil); err != nil {
+			t.Errorf("Anycast = %v, want a reply", err)
+		}
+		<-ended
+
+		if got := broadcasts.Load(); got != 1 {
+			t.Errorf("handled %d broadcasts during the shutdown, want 1", got)
+		}
+	})
+}
+
 func TestStopWhileNATSIsDown(t *testing.T) {
 	fabrictest.FakeTime(t, func(t *testing.T) {
 		f := fabrictest.New(t)
