@@ -70,7 +70,7 @@ func (r *gatewayReplica) awaitEvent(text string) {
 }
 
 // After each fault, both replicas reach both users again.
-func runGateway(t *testing.T, e example) {
+func runGatewayOnOneServer(t *testing.T, e example) {
 	addr, store := freeAddr(), t.TempDir()
 	server, url := serve(t, fabricNode(t), addr, store)
 	e.url = url
@@ -97,7 +97,7 @@ func runGateway(t *testing.T, e example) {
 	wantRecovery("deploy")
 
 	b.kill()
-	awaitResponse(t, http.MethodPost, a.addr+"/users/bob", "", "404")
+	awaitResponse(t, http.MethodGet, a.addr+"/users", "", `200 {"complete":true,"online":["ada"]}`)
 	b.start(e)
 	wantRecovery("crash")
 

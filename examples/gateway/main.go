@@ -1,19 +1,25 @@
-// Command gateway holds users' event streams on several replicas. A message that is posted to any
-// replica reaches its user on whichever one holds them.
+// Command gateway holds users' streams of server-sent events on several replicas. A message that is
+// posted to any replica reaches its user once and in order, even across a deploy or a crash.
 //
 //	go run ./examples/gateway gw-1 localhost:8081 &
 //	go run ./examples/gateway gw-2 localhost:8082 &
-//	curl -N localhost:8081/users/ada &           # ada's stream of server-sent events
-//	curl -d hello localhost:8082/users/ada       # to ada; status 404 if she is offline
-//	curl -d 'good night' localhost:8082/users    # to everyone
-//	curl localhost:8082/users                    # who is online
+//	curl -N localhost:8081/users/ada &                       # ada's events
+//	curl -d hello localhost:8082/users/ada                   # to ada
+//	curl -d 'good night' localhost:8082/users                # to everyone
+//	curl localhost:8082/users                                # who is online
+//	curl -N -H 'Last-Event-ID: 1' localhost:8082/users/ada   # what ada got after hello
+//
+// A client that reconnects needs the messages of its absence, which neither a topic nor a broadcast
+// keeps. So messages go to a JetStream stream, which every replica reads. An event's ID is the
+// message's sequence number, so a client can resume on any replica with the header Last-Event-ID,
+// as a browser's EventSource does. A client that has been away for more than 10,000 messages gets
+// the event "missed". Don't delete the stream while there are clients, because the IDs would start
+// over. A poster that retries must repeat its header Idempotency-Key.
 //
 // No replica keeps a list of the others' users, because one lost update would leave it wrong.
-// Instead, a replica joins a topic for each of its users, so NATS does the routing, and it is asked
-// whenever somebody wants to know who is online. Nothing needs repair after a crash or an outage.
+// Instead, all replicas are asked whenever somebody wants to know who is online.
 //
-// Messages are not stored: a user misses those that are sent while they or their replica are
-// disconnected. Nobody is authenticated, so put your own check in front of the handlers.
+// Nobody is authenticated, so put your own check in front of the handlers.
 package main
 
 import (
@@ -27,6 +33,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/fabric/login"
@@ -52,8 +60,19 @@ func main() {
 	}
 }
 
-// run is one replica. When ctx is canceled, it ends the users' streams, so that they reconnect to
-// another replica, and finishes the other requests.
+// A gateway is one replica.
+type gateway struct {
+	node    *fabric.Node
+	js      jetstream.JetStream
+	closing <-chan struct{} // closed when the replica shuts down
+
+	history       history
+	lastIDAtStart uint64 // new clients begin after this ID, even while the history is being loaded
+	clients       clientSet
+}
+
+// run is one replica. When ctx is canceled, it ends the users' event streams, so that they
+// reconnect to another replica, and finishes the other requests.
 func run(ctx context.Context, cfg fabric.Config, listener net.Listener) error {
 	node, err := fabric.Join(ctx, cfg)
 	if err != nil {
@@ -61,14 +80,29 @@ func run(ctx context.Context, cfg fabric.Config, listener net.Listener) error {
 	}
 	defer node.Leave(ctx)
 
+	js, err := node.JetStream(ctx)
+	if err != nil {
+		return err
+	}
+	defer js.Conn().Close()
+	stream, err := openStream(ctx, js)
+	if err != nil {
+		return err
+	}
+
 	var parts sync.WaitGroup
 	defer parts.Wait()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	g := &gateway{node: node, closing: ctx.Done(), streams: map[string][]chan []byte{}}
+	g := &gateway{
+		node: node, js: js, closing: ctx.Done(),
+		lastIDAtStart: stream.CachedInfo().State.LastSeq,
+		clients:       clientSet{byUser: map[string][]chan struct{}{}},
+	}
 	server := &http.Server{Handler: g.routes(), ReadHeaderTimeout: clientTimeout}
-	// One worker keeps the order. The last HTTP requests need this handler, so only Leave ends it.
-	go func() { fail(node.Handle(context.WithoutCancel(ctx), 1, g.handle)) }()
+	// The other replicas ask this one for as long as it is a member, so only Leave ends Handle.
+	go func() { fail(node.Handle(context.WithoutCancel(ctx), 1, g.replyWithUsers)) }()
+	parts.Go(func() { fail(g.followStream(ctx)) })
 	parts.Go(func() { fail(server.Serve(listener)) })
 	<-ctx.Done()
 

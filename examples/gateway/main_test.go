@@ -1,15 +1,10 @@
 package main
 
 import (
-	"bufio"
-	"context"
-	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
+	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -17,35 +12,31 @@ import (
 	"github.com/natsfabric/natsfabric/fabric/fabrictest"
 )
 
-// After each fault, every replica reaches every user again. Replica a holds ada, and b holds bob.
-func TestGatewayRecovers(t *testing.T) {
-	const away = 2 * fabric.DefaultLease
+// away is long enough for a lease to expire.
+const away = 2 * fabric.DefaultLease
+
+func TestClientsGetEveryMessageOnceAndInOrder(t *testing.T) {
 	for name, fault := range map[string]func(*chat){
-		"no fault": func(*chat) {},
-		"deploy": func(c *chat) {
-			c.replicas["b"].stop()
-			c.wantPost("a", "/users/bob", http.StatusNotFound)
-			c.start("b")
-			c.connect("b", "bob")
+		"rolling deploy": func(c *chat) {
+			for _, pid := range replicaPIDs {
+				c.stop(pid)
+				time.Sleep(time.Second)
+				c.start(pid)
+				time.Sleep(time.Second)
+			}
 		},
-		"crash": func(c *chat) {
-			c.fabric.Crash("b")
-			c.wantPost("a", "/users/bob", http.StatusNotFound)
-			c.replicas["b"].stop()
+		"killed replica": func(c *chat) {
+			c.kill("b")
+			time.Sleep(time.Second)
 			c.start("b")
-			c.connect("b", "bob")
 		},
-		"cut off": func(c *chat) {
+		"replica that is cut off": func(c *chat) {
 			c.fabric.Disconnect("b")
-			c.wantOnline("a", `{"complete":false,"online":["ada"]}`)
-			c.wantPost("a", "/users/bob", http.StatusServiceUnavailable)
 			time.Sleep(away)
 			c.fabric.Reconnect("b")
 		},
-		"outage": func(c *chat) {
+		"lost server": func(c *chat) {
 			c.fabric.StopServer()
-			c.wantPost("a", "/users/bob", http.StatusServiceUnavailable)
-			c.wantPost("a", "/users/ada", http.StatusOK)
 			time.Sleep(away)
 			c.fabric.StartServer()
 		},
@@ -53,184 +44,118 @@ func TestGatewayRecovers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			fabrictest.FakeTime(t, func(t *testing.T) {
 				c := newChat(t)
+				clients := []*client{c.connect("ada", 0), c.connect("bob", 1), c.connect("ada", 2)}
+				time.Sleep(time.Second)
+
+				stopPosting := c.keepPosting("ada", "bob")
+				time.Sleep(2 * time.Second)
 				fault(c)
 				time.Sleep(away)
-				for _, stream := range c.streams {
-					received(stream) // what has arrived during the fault
-				}
+				want := stopPosting()
+				time.Sleep(away)
 
-				for pid := range c.replicas {
-					c.wantOnline(pid, `{"complete":true,"online":["ada","bob"]}`)
-					c.wantDelivery(pid, "/users/ada", "ada@a")
-					c.wantDelivery(pid, "/users/bob", "bob@b")
-					c.wantDelivery(pid, "/users", "ada@a", "bob@b")
+				for _, client := range clients {
+					if got := client.received(); !slices.Equal(got, want[client.user]) {
+						t.Errorf("%s got %q, want %q", client.user, got, want[client.user])
+					}
+				}
+				for _, pid := range replicaPIDs {
+					c.wantResponse(pid, http.MethodGet, "/users", nil, `200 {"complete":true,"online":["ada","bob"]}`)
 				}
 			})
 		})
 	}
 }
 
-func TestUserOnTwoReplicas(t *testing.T) {
+// The client's first connection ends before it has got any message.
+func TestNewClientGetsOnlyLaterMessages(t *testing.T) {
 	fabrictest.FakeTime(t, func(t *testing.T) {
 		c := newChat(t)
-		c.start("c")
-		c.connect("b", "ada")
-		time.Sleep(time.Second) // until all know the new member
+		c.post("/users/ada", "before")
+		time.Sleep(time.Second)
+		ada := c.connect("ada", 0)
+		time.Sleep(time.Second)
 
-		c.wantOnline("c", `{"complete":true,"online":["ada","bob"]}`)
-		c.wantDelivery("a", "/users/ada", "ada@a", "ada@b")
-		c.wantDelivery("c", "/users/ada", "ada@a", "ada@b")
+		c.stop("a")
+		c.post("/users/ada", "two\nlines")
+		time.Sleep(away)
+
+		if got, want := ada.received(), []string{"two\nlines"}; !slices.Equal(got, want) {
+			t.Errorf("ada got %q, want %q", got, want)
+		}
 	})
 }
 
-func TestUnknownUsers(t *testing.T) {
+func TestClientLearnsOfMessagesThatAreNoLongerStored(t *testing.T) {
 	fabrictest.FakeTime(t, func(t *testing.T) {
 		c := newChat(t)
-		c.wantPost("a", "/users/eve", http.StatusNotFound)
-		c.wantPost("a", "/users/*", http.StatusBadRequest)
+		ada := c.connect("ada", 0)
+		time.Sleep(time.Second)
+		stream, err := c.fabric.JetStream().Stream(t.Context(), streamName)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		// While no replica runs, the stream drops a message.
+		for _, pid := range replicaPIDs {
+			c.stop(pid)
+		}
+		if _, err := c.fabric.JetStream().Publish(t.Context(), toEveryone, []byte("dropped")); err != nil {
+			t.Fatal(err)
+		}
+		if err := stream.Purge(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		c.start("a")
+		c.post("/users", "kept")
+		time.Sleep(away)
+
+		if got, want := ada.received(), []string{"event: missed", "kept"}; !slices.Equal(got, want) {
+			t.Errorf("ada got %q, want %q", got, want)
+		}
+	})
+}
+
+func TestHistoryKeepsTheLatestEvents(t *testing.T) {
+	var h history
+	for id := range uint64(historyLength + 2) {
+		h.add(event{id: id + 1})
+	}
+	h.add(event{id: 5}) // a repeated message
+
+	for id, want := range map[uint64]string{
+		1:                 fmt.Sprint(historyLength, true),
+		2:                 fmt.Sprint(historyLength, false),
+		historyLength + 1: "1 false",
+		historyLength + 3: "0 false", // from a faster replica
+	} {
+		events, missed := h.after(id)
+		if got := fmt.Sprint(len(events), missed); got != want {
+			t.Errorf("the number of events after %d, and whether some were missed = %s, want %s", id, got, want)
+		}
+	}
+}
+
+func TestPresenceIsIncompleteWhileAReplicaIsCutOff(t *testing.T) {
+	fabrictest.FakeTime(t, func(t *testing.T) {
+		c := newChat(t)
+		c.connect("ada", 0)
+		c.connect("bob", 1)
+		time.Sleep(time.Second)
+
+		c.fabric.Disconnect("b")
+		defer c.fabric.Reconnect("b")
+
+		c.wantResponse("a", http.MethodGet, "/users", nil, `200 {"complete":false,"online":["ada"]}`)
 	})
 }
 
-// A chat is the replicas of one test, and their users' streams.
-type chat struct {
-	t        *testing.T
-	fabric   *fabrictest.Fabric
-	replicas map[fabric.PID]replica
-	streams  map[string]chan string // the events, by a name such as "ada@a"
-}
-
-type replica struct {
-	client *http.Client
-	stop   func()
-}
-
-func newChat(t *testing.T) *chat {
-	c := &chat{t, fabrictest.New(t), map[fabric.PID]replica{}, map[string]chan string{}}
-	c.start("a")
-	c.start("b")
-	c.connect("a", "ada")
-	c.connect("b", "bob")
-	time.Sleep(time.Second) // until both know each other
-	return c
-}
-
-func (c *chat) start(pid fabric.PID) {
-	ctx, cancel := context.WithCancel(c.t.Context())
-	listener := &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
-	cfg, result := c.fabric.Config(pid), make(chan error, 1)
-	go func() { result <- run(ctx, cfg, listener) }()
-
-	stop := sync.OnceFunc(func() {
-		cancel()
-		if err := <-result; !errors.Is(err, context.Canceled) && !errors.Is(err, fabric.ErrClosed) {
-			c.t.Errorf("run of %s = %v, want the context's error, or ErrClosed after a crash", pid, err)
-		}
+func TestBadRequests(t *testing.T) {
+	fabrictest.FakeTime(t, func(t *testing.T) {
+		c := newChat(t)
+		c.wantResponse("a", http.MethodPost, "/users/*", nil, "400")
+		c.wantResponse("a", http.MethodPost, "/users/ada.king", nil, "400")
+		c.wantResponse("a", http.MethodGet, "/users/"+strings.Repeat("a", 65), nil, "400")
+		c.wantResponse("a", http.MethodGet, "/users/ada", http.Header{"Last-Event-Id": {"-1"}}, "400")
 	})
-	c.t.Cleanup(stop)
-	transport := &http.Transport{DialContext: listener.dial, DisableKeepAlives: true}
-	c.replicas[pid] = replica{&http.Client{Transport: transport}, stop}
 }
-
-func (c *chat) request(pid fabric.PID, method, path, body string) *http.Response {
-	c.t.Helper()
-	req, err := http.NewRequestWithContext(c.t.Context(), method, "http://gateway"+path, strings.NewReader(body))
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	res, err := c.replicas[pid].client.Do(req)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return res
-}
-
-func (c *chat) connect(pid fabric.PID, user string) {
-	c.t.Helper()
-	res := c.request(pid, http.MethodGet, "/users/"+user, "")
-	stream := make(chan string, 10) // more than a test sends
-	c.streams[fmt.Sprint(user, "@", pid)] = stream
-	go func() {
-		defer res.Body.Close()
-		for lines := bufio.NewScanner(res.Body); lines.Scan(); {
-			if data, ok := strings.CutPrefix(lines.Text(), "data: "); ok {
-				stream <- data
-			}
-		}
-	}()
-}
-
-// received returns the events that have arrived since the last call.
-func received(stream chan string) (events string) {
-	for len(stream) > 0 {
-		events += <-stream
-	}
-	return events
-}
-
-func (c *chat) wantPost(pid fabric.PID, path string, want int) {
-	c.t.Helper()
-	res := c.request(pid, http.MethodPost, path, "two\nlines")
-	defer res.Body.Close()
-	if body, _ := io.ReadAll(res.Body); res.StatusCode != want {
-		c.t.Errorf("POST %s to %s = %d %s, want %d", path, pid, res.StatusCode, body, want)
-	}
-}
-
-// wantDelivery posts a message, which the named streams must get once, and the others not at all.
-func (c *chat) wantDelivery(pid fabric.PID, path string, streams ...string) {
-	c.t.Helper()
-	c.wantPost(pid, path, http.StatusOK)
-	time.Sleep(100 * time.Millisecond)
-
-	want := map[string]string{}
-	for _, name := range streams {
-		want[name] = `"two\nlines"`
-	}
-	for name, stream := range c.streams {
-		if got := received(stream); got != want[name] {
-			c.t.Errorf("after POST %s to %s, %s got %q, want %q", path, pid, name, got, want[name])
-		}
-	}
-}
-
-func (c *chat) wantOnline(pid fabric.PID, want string) {
-	c.t.Helper()
-	res := c.request(pid, http.MethodGet, "/users", "")
-	defer res.Body.Close()
-	if got, _ := io.ReadAll(res.Body); string(got) != want+"\n" {
-		c.t.Errorf("GET /users from %s = %s, want %s", pid, got, want)
-	}
-}
-
-// A pipeListener accepts in-memory connections, because fake time stands still while a goroutine
-// waits for the network.
-type pipeListener struct {
-	conns  chan net.Conn
-	closed chan struct{}
-}
-
-func (l *pipeListener) dial(context.Context, string, string) (net.Conn, error) {
-	client, server := net.Pipe()
-	select {
-	case l.conns <- server:
-		return client, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *pipeListener) Accept() (net.Conn, error) {
-	select {
-	case conn := <-l.conns:
-		return conn, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *pipeListener) Close() error {
-	close(l.closed)
-	return nil
-}
-
-func (l *pipeListener) Addr() net.Addr { return &net.UnixAddr{Net: "pipe", Name: "pipe"} }
