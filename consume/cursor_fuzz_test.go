@@ -20,7 +20,7 @@ func FuzzResumeCursor(f *testing.F) {
 			return
 		}
 		const lastSeq, attempts = 1000, 3
-		stuckKeysOf(cur)
+		consumerecord.BacklogOf([]consumerecord.Cursor{cur})
 		cur.SetPosition(min(cur.Position(), lastSeq), cur.Pending)
 
 		s := scheduler{partitions: make([]*partition, 1), maxWorkers: 1, maxBytes: DefaultBuffer, maxPendingKeys: maxPendingKeys}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/fabric"
+	"github.com/natsfabric/natsfabric/internal/coordination/record/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/names"
 )
@@ -31,7 +32,7 @@ var (
 	// ErrCrashed is the reason for skipping a message that has crashed the processes which handled it. A
 	// handler that delegates to another process returns it, wrapped or not, if that process has crashed.
 	// This counts as a crash, so the message is skipped only if it ran alone.
-	ErrCrashed = errors.New("consume: the process crashed while it handled the message")
+	ErrCrashed = errors.New(consumerecord.CrashedText)
 	// ErrPermanent is for a handler to wrap in its error if the message can never succeed, as when
 	// it cannot be parsed. The message is skipped at once, as if it had used up Config.Attempts,
 	// even if Attempts is 0.

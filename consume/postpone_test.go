@@ -413,12 +413,12 @@ func TestCrashEndsAPostponement(t *testing.T) {
 		Inflight: []consumerecord.InflightMsg{{Seq: 1, Running: true, Crashes: 1, Key: "ran"}, {Seq: 2, Crashes: 1, Key: "waited"}},
 	}
 
-	cur.EndCrashedPostponements()
+	backlog := consumerecord.BacklogOf([]consumerecord.Cursor{cur})
 
-	if got := stuckKeysOf(cur); len(got) != 1 || got[0].Key != "ran" {
+	if got := backlog.Stuck; len(got) != 1 || got[0].Key != "ran" {
 		t.Errorf("the stuck keys are %+v, want only ran", got)
 	}
-	if got := postponedKeysOf(cur); len(got) != 1 || got[0].Key != "waited" {
+	if got := backlog.Postponed; len(got) != 1 || got[0].Key != "waited" {
 		t.Errorf("the postponed keys are %+v, want only waited", got)
 	}
 }
