@@ -27,7 +27,7 @@ func (s *snapshot) addDepartures(f *Fabric) {
 		}
 		one := s.departure(d.PID, d.Inc, d.By, "")
 		if d.By != 0 { // the failure was detected before the lease expired
-			one.Time = earliest(s.viewStored, one.Time)
+			s.dateEarlyFailure(&one)
 		}
 		one.Failed = d.Failed
 		if !d.Failed {
@@ -39,6 +39,18 @@ func (s *snapshot) addDepartures(f *Fabric) {
 		f.Gone[i].life.groups = f.groupsByInc[f.Gone[i].Incarnation]
 	}
 	slices.SortStableFunc(f.Gone, func(a, b Departure) int { return b.Time.Compare(a.Time) })
+}
+
+// dateEarlyFailure sets the time of a failure that was detected before the lease expired. No record
+// has the time of the detection, and s.viewStored advances with each later view. So the failure
+// is dated no later than the first renewal that the member missed, which keeps its age growing. A
+// past snapshot keeps the time of its view, to agree with the events of the history.
+func (s *snapshot) dateEarlyFailure(d *Departure) {
+	d.Time = earliest(s.viewStored, d.Time)
+	d.life.noticed = d.Time
+	if !s.past && d.life.lease > 0 {
+		d.Time = earliest(d.Time, lease.RenewalDue(d.life.renewed, d.life.lease).UTC())
+	}
 }
 
 // failureReasons describe the evidence from which a failure was detected.
@@ -100,12 +112,15 @@ func (s *snapshot) departure(pid string, inc uint64, by roster.Sign, host string
 		d.Time, d.Failed = earliest(r.Until, e.Stored), !r.Left()
 		d.Failure = failureOf(pid, r.Failure)
 		d.life = lifetime{joined: r.Joined, renewed: r.Renewed, endRev: e.Rev, work: r.Work}
+		if !r.Renewed.IsZero() {
+			d.life.lease = r.Until.Sub(r.Renewed)
+		}
 		if r.Left() || !r.Until.IsZero() && !r.Quiet { // in other records, Host is that of the process that recorded the failure
 			d.Host = cmp.Or(host, r.Host)
 		}
 	case dropped == nil && session.Inc == inc: // the failure has not been recorded yet
 		d.Time, d.Host = earliest(session.Ends(s.sessions[pid]), s.now), session.Host
-		d.life = lifetime{joined: session.Since, renewed: s.sessions[pid].Stored, work: session.Work}
+		d.life = lifetime{joined: session.Since, renewed: s.sessions[pid].Stored, lease: session.Lease(), work: session.Work}
 	case e.Rev == inc: // the session has expired, which happens a minute after its last renewal
 		d.Time, d.Host = earliest(s.written.Add(fabric.DefaultLease), s.now.Add(fabric.DefaultLease-time.Minute)), r.Host
 	}

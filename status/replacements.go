@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -24,11 +25,13 @@ const detectionDelay = 2 * time.Second
 
 // A lifetime is what the search for replacements needs to know about a member that has departed.
 type lifetime struct {
-	joined  time.Time // on its own clock; zero if unknown
-	renewed time.Time // its last renewal, on the server's clock; zero if unknown
-	endRev  uint64    // the revision at which its end was recorded; 0 if it has not been
-	groups  string    // see snapshot.groupsByInc
-	work    string    // see lease.SessionRecord.Work; empty if unknown
+	joined  time.Time     // on its own clock; zero if unknown
+	renewed time.Time     // its last renewal, on the server's clock; zero if unknown
+	lease   time.Duration // 0 if unknown
+	noticed time.Time     // when its failure was detected, if that was before its lease expired
+	endRev  uint64        // the revision at which its end was recorded; 0 if it has not been
+	groups  string        // see snapshot.groupsByInc
+	work    string        // see lease.SessionRecord.Work; empty if unknown
 }
 
 // groupsByInc returns the names of the balance groups that each incarnation is or recently was in, joined by spaces.
@@ -60,7 +63,7 @@ func (d *Departure) lastAlive() time.Time {
 	if !d.life.joined.IsZero() && d.life.renewed.Sub(d.life.joined) > timeTolerance/4 {
 		return d.life.renewed
 	}
-	return d.Time.Add(-detectionDelay)
+	return cmp.Or(d.life.noticed, d.Time).Add(-detectionDelay)
 }
 
 // A successor is a member that may have replaced another. It may have departed itself since, as in a crash loop.
@@ -129,7 +132,9 @@ func (f *Fabric) markReplaced() {
 		if !f.mayBeReplaced(d) || !f.workTakenOver(d) {
 			continue
 		}
-		at := slices.IndexFunc(free, func(s successor) bool { return f.doesSameWork(s, d) && f.joinedAfter(s, d) })
+		at := slices.IndexFunc(free, func(s successor) bool {
+			return f.doesSameWork(s, d) && f.joinedAfter(s, d) && f.sharesTakenOver(s, d)
+		})
 		if at >= 0 {
 			d.ReplacedBy = free[at].pid
 			free = slices.Delete(free, at, at+1)
@@ -147,8 +152,8 @@ func (f *Fabric) doesSameWork(s successor, d *Departure) bool {
 	case f.isFromBackup(d): // a backup has no sessions, and after a restore every program starts again
 		return true
 	}
-	// The work is unknown before a process's first renewal, once its session has expired, and for
-	// processes of 0.22.0. Only a common group is evidence then.
+	// The work is unknown before a process's first renewal, and once its session has expired. Only
+	// a common group is evidence then.
 	return s.groups != ""
 }
 
@@ -197,9 +202,29 @@ func (f *Fabric) workTakenOver(d *Departure) bool {
 	if d.Connected || d.trouble != kv.NoTrouble || d.Mail > 0 || isSlotCommand(d.PID) {
 		return false
 	}
-	groups := strings.Fields(d.life.groups)
-	return !slices.ContainsFunc(f.Elections, func(e Election) bool { return e.Lost == d.PID && !e.Job && !e.Seat }) &&
-		!slices.ContainsFunc(f.Groups, func(g Group) bool { return g.Held < g.Total && slices.Contains(groups, g.Name) })
+	return !slices.ContainsFunc(f.Elections, func(e Election) bool { return e.Lost == d.PID && !e.Job && !e.Seat })
+}
+
+// sharesTakenOver reports whether none of d's groups still lacks a holder because of d. Once s has
+// joined, a later failure or a planned move explains a group's unassigned indices instead.
+func (f *Fabric) sharesTakenOver(s successor, d *Departure) bool {
+	for _, g := range f.Groups {
+		if g.Held >= g.Total || g.moving || !d.wasIn(g.Name) {
+			continue
+		}
+		failedLater := func(other Departure) bool {
+			return other.Failed && other.wasIn(g.Name) && other.Time.After(d.Time) && other.Time.After(s.joined)
+		}
+		if !slices.ContainsFunc(f.Gone, failedLater) {
+			return false
+		}
+	}
+	return true
+}
+
+// wasIn reports whether d was a member of a balance group.
+func (d *Departure) wasIn(group string) bool {
+	return slices.Contains(strings.Fields(d.life.groups), group)
 }
 
 // isSlotCommand reports whether pid belongs to one run of lead --at-most.

@@ -5,6 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -97,5 +100,26 @@ func TestReplacementCountsAfterItHasLeft(t *testing.T) {
 		c.leave("successor")
 		time.Sleep(time.Second)
 		wantCodes(c, "after the successor has left")
+	})
+}
+
+// The partitions are unassigned again, but because of the second crash.
+func TestReplacedConsumerStaysReplacedAfterTheNextCrash(t *testing.T) {
+	natstest.Medium(t)
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		o := newOrderStream(t, s, jetstream.StreamConfig{})
+		o.consume("hook-1", consume.Config{}, succeed)
+		o.kill("hook-1")
+		time.Sleep(2 * fabric.DefaultLease)
+		o.consume("hook-2", consume.Config{}, succeed)
+		o.after(time.Second)
+
+		o.kill("hook-2")
+		time.Sleep(2 * fabric.DefaultLease)
+
+		f := wantCodes(o.testFabric, "after the second crash", status.CodeMemberFailed, status.CodeGroupUnassigned)
+		if got := f.Problems[0].PID; got != "hook-2" {
+			t.Errorf("the failed member is %s, want hook-2", got)
+		}
 	})
 }

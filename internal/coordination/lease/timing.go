@@ -36,6 +36,11 @@ func validFor(lease time.Duration) time.Duration { return lease - safetyMargin(l
 // fifth of the lease is left when the second is sent.
 func renewInterval(lease time.Duration) time.Duration { return lease * 3 / 8 }
 
+// RenewalDue returns by when a running process renews a lease that it last renewed at renewed.
+func RenewalDue(renewed time.Time, lease time.Duration) time.Time {
+	return renewed.Add(renewInterval(lease))
+}
+
 // replicatedRenewInterval replaces renewInterval on a replicated bucket, where a hold must outlast
 // the election of a new stream leader. Those who watch a session still assume renewInterval,
 // because its process may not know of the replicas yet.
