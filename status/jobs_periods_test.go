@@ -26,6 +26,8 @@ func TestProblemsOfPeriods(t *testing.T) {
 		r.Ended, r.RetryAt, r.Failure = r.Began, at(2, retry+1), "timeout"
 		return r
 	}
+	failedLate := running(at(9, 0), 0)
+	failedLate.Ended, failedLate.RetryAt, failedLate.Failure = at(9, 0), at(9, 1), "timeout"
 	job := func(next time.Time, runs ...election.Run) election.Job {
 		return election.Job{Since: at(1, 0), Schedule: electionrecord.ScheduleID("@hourly", true), Next: next, Runs: append([]election.Run{done}, runs...)}
 	}
@@ -44,6 +46,9 @@ func TestProblemsOfPeriods(t *testing.T) {
 		"two failures":                {job(at(3, 0), failed(0), failed(1)), []JobHost{covering}, at(2, 1), nil, ""},
 		"three failures":              {job(at(3, 0), failed(0), failed(1), failed(2)), []JobHost{covering}, at(2, 2), []Code{CodeJobFailed}, "failed"},
 		"the retry after three":       {job(at(3, 0), failed(1), failed(2), running(at(2, 3), 3)), []JobHost{covering}, at(2, 4), []Code{CodeJobFailed}, "failed"},
+		"behind, and failing":         {job(at(3, 0), failed(0), failed(1), failed(2), running(at(9, 0), 3)), []JobHost{covering}, at(9, 1), []Code{CodeJobFailed, CodeJobOverdue}, "failed"},
+		"behind, after one failure":   {job(at(3, 0), failedLate, running(at(9, 1), 1)), []JobHost{covering}, at(9, 1), []Code{CodeJobOverdue}, "is behind"},
+		"behind, without a host":      {job(at(2, 0)), nil, at(9, 0), []Code{CodeJobNoHost, CodeJobOverdue}, "no host"},
 		"no host":                     {job(at(2, 0)), nil, at(1, 30), []Code{CodeJobNoHost}, "no host"},
 		"hosts that went back":        {job(at(2, 0)), []JobHost{deriving}, at(2, 1), []Code{CodeJobNoHost}, "stand by"},
 		"such hosts, but none waits":  {job(at(2, 0)), []JobHost{deriving}, at(1, 30), nil, ""},
@@ -65,6 +70,12 @@ func TestProblemsOfPeriods(t *testing.T) {
 			drops := strings.Contains(p.Fix, "job cancel") || strings.Contains(p.Fix, "job delete") || strings.Contains(p.Fix, "--from now")
 			if drops && !strings.Contains(p.Fix, "leave out") {
 				t.Errorf("%s: the advice %q drops a period without saying so", name, p.Fix)
+			}
+			if drops && j.Retry > 0 && p.Code == CodeJobOverdue {
+				t.Errorf("%s: the advice %q drops the periods of a job that only fails", name, p.Fix)
+			}
+			if want := p.Code == CodeJobOverdue && len(got) > 1; p.Follows != want {
+				t.Errorf("%s: %s is a consequence: %t, want %t", name, p.Code, p.Follows, want)
 			}
 		}
 		if !slices.Equal(got, tt.want) || len(got) > 0 && !strings.Contains(f.Problems[0].Text, tt.text) {
