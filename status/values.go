@@ -103,7 +103,8 @@ func (f *Fabric) checkValues() {
 		if percent == 100 {
 			state = "the room for shared values is used up"
 		}
-		f.addProblem(CodeValuesFilling, p, f.command("value list"), "%s: values can grow only until the bucket holds %d bytes", state, f.Values.MaxBucketBytes)
+		mebibytes := float64(f.Values.MaxBucketBytes) / (1 << 20)
+		f.addProblem(CodeValuesFilling, p, f.command("value list"), "%s: values can grow only until the bucket holds %.1f MiB", state, mebibytes)
 	}
 
 	for _, set := range f.Values.Sets {

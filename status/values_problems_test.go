@@ -12,12 +12,12 @@ func TestValuesAreAProblemFromEightyPercent(t *testing.T) {
 		bucketBytes int64
 		want        []string
 	}{
-		{"just below both limits", 3276, 799, nil},
+		{"just below both limits", 3276, 1_679_999, nil},
 		{"many keys", 3277, 0, []string{"flags: the set flags has 3277 of at most 4096 keys"}},
-		{"many bytes", 1, 800, []string{": the room for shared values is 80% used: values can grow only until the bucket holds 1000 bytes"}},
-		{"beyond the limit", 1, 1200, []string{": the room for shared values is used up: values can grow only until the bucket holds 1000 bytes"}},
+		{"many bytes", 1, 1_680_000, []string{": the room for shared values is 80% used: values can grow only until the bucket holds 2.0 MiB"}},
+		{"beyond the limit", 1, 2_500_000, []string{": the room for shared values is used up: values can grow only until the bucket holds 2.0 MiB"}},
 	} {
-		f := Fabric{Values: Values{Sets: []ValueSet{{Name: "flags", Keys: tt.keys}}, MaxKeys: 4096, BucketBytes: tt.bucketBytes, MaxBucketBytes: 1000}}
+		f := Fabric{Values: Values{Sets: []ValueSet{{Name: "flags", Keys: tt.keys}}, MaxKeys: 4096, BucketBytes: tt.bucketBytes, MaxBucketBytes: 2_100_000}}
 		f.findProblems()
 
 		var got []string
