@@ -30,3 +30,21 @@ func TestPageShowsThatAJobIsBehind(t *testing.T) {
 	b.until("#jobs", "covered to 10")
 	b.until("#headline", "invoices is behind")
 }
+
+func TestPageFreezesTheNextRunInAnOutage(t *testing.T) {
+	natstest.Slow(t)
+	c := newTestFabric(t, web.Config{})
+	job := natstest.Must(election.New(c.joinSteadily("a"), election.Config{Name: "invoices"}))(t)
+	go job.EachPeriod(t.Context(), election.Every(time.Minute), func(context.Context, *election.Term, time.Time, time.Time) error { return nil })
+	b := open(t, c.url)
+	b.until("#jobs", "covered to")
+	c.link.Cut()
+	b.until("#headline", "has not reached NATS")
+	before := b.until("#jobs", "covered to")
+
+	time.Sleep(5 * time.Second) // the page is drawn at least twice
+
+	if got := b.eval("document.getElementById('jobs').textContent"); got != before {
+		t.Errorf("5 s later, the job is %q, want %q", got, before)
+	}
+}

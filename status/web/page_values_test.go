@@ -58,6 +58,7 @@ func TestPageShowsAFullSetAsAProblem(t *testing.T) {
 	}
 	b.until("#problems", "The room for shared values is ")
 	b.until("#sets", "documents")
+	b.until("#value-totals.full", "of their room used")
 	b.pictures("values")
 
 	b.search("docu")

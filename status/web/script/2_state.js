@@ -63,8 +63,11 @@ function formatDuration(ms) {
   return plural(Math.floor(seconds / 86400), 'day')
 }
 
-// formatAge returns how long before the shown moment t was. Ages stop growing while no updates arrive.
-const formatAge = t => t ? formatDuration((state.pastTime ?? staleSince() ?? serverNow()) - Date.parse(t)) : ''
+// shownTime returns the time of the shown moment. It stands still while no updates arrive.
+const shownTime = () => state.pastTime ?? staleSince() ?? serverNow()
+
+// formatAge returns how long before the shown moment t was.
+const formatAge = t => t ? formatDuration(shownTime() - Date.parse(t)) : ''
 
 // parseRanges turns the indices "0-3,7" into [{ first: 0, count: 4 }, { first: 7, count: 1 }].
 const parseRanges = text => text.split(',').filter(Boolean).map(range => {

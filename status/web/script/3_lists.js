@@ -45,9 +45,19 @@ function toggleList(noun) {
   if (!state.expanded.delete(noun)) state.expanded.add(noun)
 }
 
+// unsearchedKeysNote names the consumer groups that have more stuck or postponed keys than a snapshot lists.
+function unsearchedKeysNote(f) {
+  const groups = (f?.streams ?? []).filter(s => s.stuck_keys > s.stuck.length || s.postponed_keys > (s.postponed?.length ?? 0))
+  if (!groups.length) return ''
+  const names = groups.length > maxNamesInCell ? plural(groups.length, 'consumer group') : formatList(groups.map(s => s.group))
+  return `The search covers only the oldest stuck and postponed keys of ${names}; “fabric-node consumer show” lists all of them.`
+}
+
 // renderSearch says if nothing matches the search, as far as that is known. It runs after the lists.
 function renderSearch(f) {
   const hasMatches = [...document.querySelectorAll('section:not(#past)')].some(s => !s.hidden)
-  $('no-match').hidden = !f || !searchWords().length || hasMatches
-  $('no-match').textContent = f?.unread?.length ? 'Nothing matches in the parts that can be shown.' : 'Nothing matches the search.'
+  const note = unsearchedKeysNote(f)
+  const noMatch = note || f?.unread?.length ? 'Nothing matches in the parts that can be shown.' : 'Nothing matches the search.'
+  $('no-match').hidden = !f || !searchWords().length || hasMatches && !note
+  $('no-match').textContent = hasMatches ? note : `${noMatch} ${note}`.trim()
 }

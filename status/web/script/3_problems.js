@@ -84,15 +84,13 @@ function currentHeadline(f, causes) {
 function pastHeadline(current) {
   const at = formatTime(state.pastTime, true), { value, reason, notRecorded } = state.past
   const needsAttention = ['is-bad', 'is-warn', 'is-away'].includes(current.style)
-  const details = [needsAttention ? el('p', current.style === 'is-warn' ? 'full' : 'nobody', `Now: ${current.text}`) : '', backToNowButton()]
+  const details = [needsAttention ? el('p', current.style === 'is-warn' ? 'full' : 'nobody', `Now: ${current.text}`) : '']
   const past = { style: 'is-then', details, listed: [], freshness: 'not live' }
   if (value) return { ...past, text: `As it was at ${at}`, listed: rootCauses(value) }
   if (notRecorded) return { ...past, text: `No history for ${at}` }
   if (reason) return { ...past, text: `The state at ${at} cannot be read now`, details: [el('p', '', capitalize(reason) + '.'), ...details] }
   return { ...past, text: `Loading ${at}` }
 }
-
-const backToNowButton = () => el('button', 'more now', 'Back to now')
 
 // unbrokenWords keeps a line from breaking at a hyphen, after which "cron-1 2s ago" would read like 12 s.
 const unbrokenWords = text => text.split(/( )/).map(word => word.includes('-') ? el('span', 'word', word) : word)
@@ -131,13 +129,21 @@ function renderProblems() {
   $('fabric').textContent = f.cluster
   $('env').textContent = f.env
   $('beat').textContent = freshness
+  $('past-bar').hidden = !state.pastTime
+  $('past-time').textContent = state.pastTime ? `Showing the past: ${formatTime(state.pastTime, true)}` : ''
   // The duration changes every second, so it is hidden from screen readers.
   patchChildren($('headline'), [el('span', '', ...unbrokenWords(text)), ...(duration ? [ariaHidden(el('span', '', duration))] : [])])
   $('headline').className = text.length + duration.length > 40 ? 'long' : ''
 
   const items = details ? [keyed(el('li', 'plain', ...details), 'details ' + style)] : []
-  for (const p of listed.slice(0, maxListedProblems)) items.push(el('li', p.severity, el('div', '', el('p', '', problemText(p)), ...problemDetails(p))))
-  if (listed.length > maxListedProblems) items.push(keyed(el('li', 'plain soft', `and ${listed.length - maxListedProblems} more`), 'more'))
+  const expanded = state.expanded.has('problems'), further = listed.length - maxListedProblems
+  for (const p of expanded ? listed : listed.slice(0, maxListedProblems)) {
+    items.push(el('li', p.severity, el('div', '', el('p', '', problemText(p)), ...problemDetails(p))))
+  }
+  if (further > 0) {
+    const button = listButton('problems', expanded ? 'Show fewer problems' : `Show ${plural(further, 'more problem')}`)
+    items.push(keyed(el('li', 'plain', button), 'more'))
+  }
   patchChildren($('problems'), [...items, ...unreadItems(shownFabric())])
 }
 

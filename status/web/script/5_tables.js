@@ -27,18 +27,19 @@ function jobRows(f) {
   const ago = t => formatAge(t) + ' ago'
   const failure = j => j.result === 'reset' ? '' : j.failure
   const next = j => {
-    const left = t => formatDuration(Math.max(Date.parse(t) - serverNow(), 0))
+    const left = t => formatDuration(Math.max(Date.parse(t) - shownTime(), 0))
     if (j.paused) return j.paused.until ? 'paused for ' + left(j.paused.until) : 'paused'
     if (j.retry_at) return 'retry in ' + left(j.retry_at)
     if (j.overdue) return j.covered ? 'behind' : 'overdue'
     if (j.no_host) return 'no host'
     if (!j.next) return ''
-    const wait = Date.parse(j.next) - serverNow()
+    const wait = Date.parse(j.next) - shownTime()
     return wait > 0 ? 'in ' + formatDuration(wait) : 'due'
   }
   return tableRows(jobs, j => keyed(el('tr', '',
     td('', j.name),
-    td(failed(j) ? 'nobody' : j.slow || j.leftovers_killed || j.retry_at ? 'full' : '', resultTexts[j.result] ?? j.result, failure(j) ? ': ' : '', isolated(failure(j)),
+    td(failed(j) ? 'nobody' : j.slow || j.leftovers_killed || j.retry_at ? 'full' : '',
+      el('span', 'result', resultTexts[j.result] ?? j.result), failure(j) ? ': ' : '', isolated(failure(j)),
       j.leftovers_killed ? ', but leftovers killed' : '', j.skipped ? el('span', 'soft', ', next run skipped') : '',
       j.paused?.reason ? el('div', 'soft', 'paused: ', isolated(j.paused.reason)) : ''),
     td('wide tight', j.by),
@@ -69,13 +70,18 @@ const resetShownFor = 24 * 3600e3
 const resetRows = ({ group, last_reset: r }) => r && serverNow() - Date.parse(r.time) < resetShownFor
   ? [noteRow(`${group} reset`, `${r.incomplete ? 'partly reset' : 'reset'} to message ${r.seq} by ${r.by}, ${formatAge(r.time)} ago`)] : []
 
+// firstKeys returns the stuck or postponed keys to list. Those that match the most words of the search come first.
+function firstKeys(keys) {
+  const words = searchWords(), matches = k => words.filter(word => k.key.toLowerCase().includes(word)).length
+  return keys.toSorted((a, b) => matches(b) - matches(a)).slice(0, maxListedStuckKeys)
+}
+
 // postponedRows lists the first postponed keys, except those that are listed as stuck, and counts them all.
 function postponedRows(s) {
-  const listedAsStuck = new Set(s.stuck.slice(0, maxListedStuckKeys).map(k => k.seq))
-  const now = state.pastTime ?? staleSince() ?? serverNow()
-  const listed = (s.postponed ?? []).filter(k => !listedAsStuck.has(k.seq)).slice(0, maxListedStuckKeys)
+  const listedAsStuck = new Set(firstKeys(s.stuck).map(k => k.seq))
+  const listed = firstKeys((s.postponed ?? []).filter(k => !listedAsStuck.has(k.seq)))
   const rows = listed.map(k => {
-    const left = Date.parse(k.until) - now
+    const left = Date.parse(k.until) - shownTime()
     return noteRow(`${s.group} postponed ${k.seq}`,
       isolated(k.key), `: message ${k.seq}, postponed, ${left > 0 ? `due in ${formatDuration(left)}` : 'due now'}`)
   })
@@ -94,7 +100,7 @@ const rowsOfConsumer = s => [
     td('num wide', formatNumber(s.skipped)),
     td(s.members || !s.behind ? 'num' : 'num full', String(s.members))), s.group),
   ...resetRows(s),
-  ...s.stuck.slice(0, maxListedStuckKeys).map(k => noteRow(`${s.group} key ${k.key}`,
+  ...firstKeys(s.stuck).map(k => noteRow(`${s.group} key ${k.key}`,
     isolated(k.key), `: message ${k.seq}`,
     k.postponed ? '' : `, ${plural(k.attempts, 'attempt')} in ${formatAge(k.since) || formatDuration(0)}`,
     k.failure ? ': ' : '', isolated(k.failure))),
@@ -164,6 +170,7 @@ function renderValues(f) {
   const totals = uncounted ? [] : [plural(sets.length, 'set')]
   if (room) totals.push(`${Math.min(100, Math.floor(100 * used / room))}\u202f% of their room used`)
   $('value-totals').textContent = totals.join(', ')
+  $('value-totals').className = f.problems.some(p => p.code === 'values_filling' && !p.set) ? 'full' : ''
 }
 
 const metaText = m => Object.entries(m.meta ?? {}).map(([key, value]) => `${key}=${value}`).join(' ')

@@ -23,6 +23,7 @@ const loadingDelay = 200
 const pastRetryDelay = 2e3
 
 let wantedTime = null // where the slider is; null for the live view
+let dragging = false // a pointer holds the slider
 let loadingPast = false, pastRetryTimer = 0
 
 // rewindTo shows the state at an offset from the end of the timeline, in negative seconds. 0 returns to the live view.
@@ -34,13 +35,20 @@ function rewindTo(seconds) {
   else showPast(null, null)
 }
 
-// holdHeight keeps what is above the timeline from shrinking during a drag, because the past has fewer sections.
-function holdHeight() {
-  $('moment').style.minHeight = $('moment').offsetHeight + 'px'
+// keepTimelineAt scrolls the timeline back to where it was in the window, because the past has fewer sections than the
+// present. Where the page has become too short for that, it adds space below or above.
+function keepTimelineAt(top) {
+  const shift = () => $('timeline').getBoundingClientRect().top - top
+  const wantedScroll = shift() + scrollY
+  if (wantedScroll < 0) $('moment').style.minHeight = $('moment').offsetHeight - wantedScroll + 'px'
+  document.body.style.minHeight = wantedScroll + innerHeight + 'px'
+  scrollBy(0, shift())
 }
 
-function releaseHeight() {
+// removeAddedSpace undoes keepTimelineAt.
+function removeAddedSpace() {
   $('moment').style.minHeight = ''
+  document.body.style.minHeight = ''
 }
 
 // showPast changes the shown moment together with its data.

@@ -106,7 +106,6 @@ function renderTimeline() {
   const incomplete = !state.history.recorded && state.history.from > axis.from && !neverJoined(state.current)
   $('hint').textContent = (state.pastTime ? position : 'drag the marker to go back in time') +
     (incomplete ? `. The fabric has no recorder, so the history begins at ${formatTime(state.history.from, true)}.` : '')
-  $('back').hidden = !state.pastTime
 }
 
 // collapseBursts replaces more than three members that joined, left or failed in quick succession by one event.

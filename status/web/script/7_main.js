@@ -20,7 +20,8 @@ function render() {
   renderLog()
   renderSearch(f)
   hideClippedLabels()
-  if (state.pastTime && document.activeElement === slider) scrollBy(0, $('timeline').getBoundingClientRect().top - timelineTop)
+  if (dragging || state.pastTime && document.activeElement === slider) keepTimelineAt(timelineTop)
+  else if (!state.pastTime || searchWords().length) removeAddedSpace()
 }
 
 function renderFabric(f) {
@@ -78,9 +79,11 @@ function toggleSelection(pid) {
 }
 
 slider.addEventListener('input', () => rewindTo(Number(slider.value)))
-slider.addEventListener('pointerdown', holdHeight)
-addEventListener('pointerup', releaseHeight)
-addEventListener('pointercancel', releaseHeight)
+slider.addEventListener('pointerdown', () => {
+  dragging = true
+  slider.focus({ preventScroll: true, focusVisible: false }) // not every browser focuses a slider that is clicked
+})
+for (const type of ['pointerup', 'pointercancel']) addEventListener(type, () => { dragging = false })
 $('find').addEventListener('input', scheduleRender)
 addEventListener('resize', scheduleRender)
 
