@@ -67,6 +67,8 @@ type reader struct {
 	jobs       bool                       // there are jobs; see readJobs
 	asked      map[string]uint64          // the revisions of all claims when jobs were looked for
 	idleGroups map[string]*storedProgress // caches the cursors of groups without members, by name
+
+	streamInfoBackoff streamInfoBackoff
 }
 
 func (c Config) newReader() (*reader, error) {

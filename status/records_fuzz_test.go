@@ -47,7 +47,7 @@ func FuzzConsumerRecords(f *testing.F) {
 		if ok {
 			idle := Stream{Name: g.Start.Stream, Group: "g"}
 			info := &jetstream.StreamInfo{State: jetstream.StreamState{Msgs: 5, FirstSeq: 6, LastSeq: 10}}
-			idle.setBacklog(&storedProgress{Group: g}, info, nil)
+			idle.setBacklog(&storedProgress{Group: g, idle: true}, info, nil, fab.Time)
 			if idle.Behind > info.State.Msgs {
 				t.Errorf("backlog = %d, want at most %d", idle.Behind, info.State.Msgs)
 			}

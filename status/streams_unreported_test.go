@@ -7,7 +7,6 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/natsfabric/natsfabric/balance"
 	"github.com/natsfabric/natsfabric/consume"
 	"github.com/natsfabric/natsfabric/internal/coordination/record/consumerecord"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -21,9 +20,7 @@ func TestPartitionsThatNobodyReportsOn(t *testing.T) {
 		o := newOrderStream(t, s, jetstream.StreamConfig{})
 		o.consume("a", consume.Config{}, succeed)
 		web := o.members["web"]
-		natstest.Must(balance.Join(t.Context(), web, balance.Config{
-			Group: "bills", Partitions: consumerecord.DefaultPartitions, Mode: balance.StrictIndex, OnChange: func(balance.Share) {},
-		}))(t)
+		o.holdPartitions("web")
 		wantProblem := func(wait time.Duration, text string) {
 			t.Helper()
 			if _, got := o.after(wait, status.CodeConsumerUnreported); got[0].PID != "web" || !strings.Contains(got[0].Text, text) {

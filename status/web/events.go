@@ -301,15 +301,11 @@ func (p *Page) serveText(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(t, "%s\t%s\n", j.Name, stripControls(j.Outcome()))
 	}
 	for _, s := range f.Streams {
-		behind := fmt.Sprint(s.Behind)
-		if s.BehindUnknown {
-			behind = "?"
-		}
 		keys := fmt.Sprintf("%d stuck", s.StuckKeys)
 		if s.PostponedKeys > 0 {
 			keys += fmt.Sprintf(", %d postponed", s.PostponedKeys)
 		}
-		fmt.Fprintf(t, "%s\t%s behind in %s, %s\n", s.Group, behind, stripControls(s.Name), keys)
+		fmt.Fprintf(t, "%s\t%s behind in %s, %s\n", s.Group, s.BacklogText(), stripControls(s.Name), keys)
 	}
 	for _, l := range f.Locks.Busiest {
 		fmt.Fprintf(t, "lock %s\t%d of %d held, %d waiting\n", stripControls(l.Name), l.Held, l.Limit, l.Waiting)

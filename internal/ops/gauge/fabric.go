@@ -51,7 +51,8 @@ var (
 	SeatsTaken   = &Family{Name: "seats_taken", Help: "Slots of lead --at-most that are in use.", Labels: []string{"limit"}}
 	SeatsWaiting = &Family{Name: "seats_waiting", Help: "Processes waiting for a slot of lead --at-most.", Labels: []string{"limit"}}
 
-	Behind        = &Family{Name: "stream_behind_messages", Help: "The estimated backlog of the consumer group. Absent if the group has no members and its stream cannot be read.", Labels: []string{"group"}}
+	Behind        = &Family{Name: "stream_behind_messages", Help: "The estimated backlog of the consumer group. Absent if partitions have no owner and the stream cannot be read.", Labels: []string{"group"}}
+	BehindAtMost  = &Family{Name: "stream_behind_at_most", Help: "1 while the backlog of the consumer group is only an upper bound, because partitions have no owner.", Labels: []string{"group"}}
 	Oldest        = &Family{Name: "stream_oldest", Unit: "seconds", Help: "The age of the oldest message in the consumer group's backlog, or 0 if that is empty or the age is unknown. The delays of postponed keys do not count.", Labels: []string{"group"}}
 	StuckKeys     = &Family{Name: "stream_stuck_keys", Help: "Keys whose next message keeps failing, hangs in its handler, or is postponed and needs an operator.", Labels: []string{"group"}}
 	PostponedKeys = &Family{Name: "stream_postponed_keys", Help: "Keys whose handler has asked to get their next message later.", Labels: []string{"group"}}
@@ -74,7 +75,7 @@ var (
 		JobSuccess, JobDuration, JobFailed, JobOverdue, JobCovered, JobSlow, JobHosts, JobScheduleConflict,
 		Locks, LockHolders, LockWaiters, LockLongestWait,
 		SetKeys, SetBytes, SetKeysLimit, ValuesBucket, ValuesBucketLimit,
-		SeatsTaken, SeatsWaiting, Behind, Oldest, StuckKeys, PostponedKeys, Skipped, StreamMembers, Failing, LastSkip, StreamLost, LastLoss,
+		SeatsTaken, SeatsWaiting, Behind, BehindAtMost, Oldest, StuckKeys, PostponedKeys, Skipped, StreamMembers, Failing, LastSkip, StreamLost, LastLoss,
 		PossiblyLost, InvalidPartition,
 	}
 )
@@ -220,6 +221,7 @@ func streamSamples(s status.Stream, now time.Time) (all []Sample) {
 	add := func(f *Family, v float64) { all = append(all, Sample{f, v, []string{s.Group}}) }
 	if !s.BehindUnknown {
 		add(Behind, float64(s.Behind))
+		add(BehindAtMost, boolValue(s.BehindAtMost))
 	}
 	add(Oldest, max(now.Sub(cmp.Or(s.Oldest, now)).Seconds(), 0))
 	add(StuckKeys, float64(s.StuckKeys))

@@ -19,7 +19,7 @@ func newConsumerList(a *cli.App) *cobra.Command {
 		Short: "List the consumer groups",
 		Long: `List the consumer groups of the fabric, including those without members. BEHIND is about
 how many messages a group has not handled yet, and STUCK is how many of its keys are stuck.
-Both are empty if they are unknown.`,
+While partitions have no owner, BEHIND may be only a bound, or unknown.`,
 		Example: `  fabric-node consumer list -k shop
   fabric-node consumer list -k shop -o json | jq -r '.consumers[].name'`,
 		Args: cli.Exactly(0, 0, ""),
@@ -36,9 +36,10 @@ type ListObject struct {
 
 type consumerListItem struct {
 	consume.GroupInfo
-	// Behind and StuckKeys are nil if the fabric's status has no report of the group.
-	Behind    *uint64 `json:"behind,omitempty"`
-	StuckKeys *int    `json:"stuck_keys,omitempty"`
+	// Behind and StuckKeys are nil if they are unknown.
+	Behind       *uint64 `json:"behind,omitempty"`
+	BehindAtMost bool    `json:"behind_at_most,omitempty"` // Behind is only an upper bound
+	StuckKeys    *int    `json:"stuck_keys,omitempty"`
 }
 
 func listConsumerGroups(ctx context.Context, a *cli.App, node *fabric.Node) error {
@@ -58,8 +59,11 @@ func listConsumerGroups(ctx context.Context, a *cli.App, node *fabric.Node) erro
 		item, row := consumerListItem{GroupInfo: g}, []any{g.Name, g.Stream, len(g.Members), g.Skips}
 		if i := slices.IndexFunc(f.Streams, func(s status.Stream) bool { return s.Group == g.Name }); i >= 0 {
 			report := f.Streams[i]
-			item.Behind, item.StuckKeys = &report.Behind, &report.StuckKeys
-			row = append(row, report.Behind, report.StuckKeys)
+			item.StuckKeys = &report.StuckKeys
+			if !report.BehindUnknown {
+				item.Behind, item.BehindAtMost = &report.Behind, report.BehindAtMost
+			}
+			row = append(row, report.BacklogText(), report.StuckKeys)
 		}
 		o.Consumers = append(o.Consumers, item)
 		t.Add(row...)

@@ -119,7 +119,7 @@ func streamsTable(f *status.Fabric) *screen.Table {
 		if !s.Oldest.IsZero() {
 			oldest = screen.Age(f.Time.Sub(s.Oldest))
 		}
-		row := []any{s.Name, s.Group, s.Members, backlogText(s), oldest, s.StuckKeys, s.Skipped}
+		row := []any{s.Name, s.Group, s.Members, s.BacklogText(), oldest, s.StuckKeys, s.Skipped}
 		if anyPostponed {
 			row = append(row, s.PostponedKeys)
 		}
@@ -129,19 +129,6 @@ func streamsTable(f *status.Fabric) *screen.Table {
 		t.Add(row...)
 	}
 	return t
-}
-
-// backlogText formats the backlog of a consumer group, and marks it if it is only a bound.
-func backlogText(s status.Stream) string {
-	switch {
-	case s.BehindUnknown && s.Behind == 0:
-		return "?"
-	case s.BehindUnknown:
-		return fmt.Sprint(">=", s.Behind)
-	case s.BehindAtMost:
-		return fmt.Sprint("<=", s.Behind)
-	}
-	return fmt.Sprint(s.Behind)
 }
 
 // maxListedStuckKeys is how many stuck keys of each group are listed without --all.
@@ -178,7 +165,7 @@ func workloadLines(f *status.Fabric, target advice.Target, width, most int) (lin
 		if s.PostponedKeys > 0 {
 			keys += fmt.Sprintf(", %d postponed", s.PostponedKeys)
 		}
-		add(s.Group, "%s behind in %s, %s", backlogText(s), s.Name, keys)
+		add(s.Group, "%s behind in %s, %s", s.BacklogText(), s.Name, keys)
 	}
 	for _, l := range f.Limits {
 		add(l.Name, "%d of %d slots in use, %d waiting", len(l.Seats), l.AtMost, len(l.Waiting))
