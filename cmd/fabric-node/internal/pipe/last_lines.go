@@ -89,13 +89,13 @@ func (b *bridge) awaitAnswers() {
 	defer limit.Stop()
 	for {
 		b.mu.Lock()
-		open, changed := b.grants.countUnanswered(), b.grantsChanged
+		open := b.grants.countUnanswered()
 		b.mu.Unlock()
 		if open == 0 {
 			return
 		}
 		select {
-		case <-changed:
+		case <-b.checkAnswers:
 		case <-limit.C:
 			return
 		case <-b.node.Context().Done():

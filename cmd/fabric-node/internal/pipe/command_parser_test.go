@@ -1,8 +1,9 @@
 package pipe
 
 import (
-	"bufio"
-	"errors"
+	"bytes"
+	"encoding/json"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -22,6 +23,14 @@ func TestParseCommand(t *testing.T) {
 		{"\uFEFF" + `{"op":"members"}`, ""},
 		{"\xff\xfe{\x00", `the line is UTF-16: write UTF-8`},
 		{`hello`, `the line is not valid JSON: invalid character 'h' looking for beginning of value`},
+		{`{"op":"members"} {}`, `the line is not valid JSON: invalid character '{' after top-level value`},
+		{`{"op":"members",}`, `the line is not valid JSON`},
+		{`{"op":"members"`, `the line is not valid JSON`},
+		{`{"op":"send","to":"a","data":7}`, `"data" cannot be a number`},
+		{`{"op":"send","to":"a","data":[7]}`, `"data" cannot be a array`},
+		{`{"op":"send","to":"a","Data":"x"}`, `"send" has no "Data"`},
+		{`{"op":"stopped","re":1.5}`, `"re" cannot be a number 1.5`},
+		{`{"op":"send","to":"a","data":"","data_base64":""}`, `"data" and "data_base64" exclude each other`},
 		{`null`, `the line is not a JSON object`},
 		{`[1]`, `the line is not a JSON object`},
 		{`{}`, `the line has no "op": choose acquire, broadcast, campaign, consume,`},
@@ -51,7 +60,7 @@ func TestParseCommand(t *testing.T) {
 		{`{"op":"send","to":"a","header":{"k":"\udcff"}}`, `"header" has half of a surrogate pair`},
 		{`{"op":"send","to":"a","header":{"k":["\udcff"]}}`, `"header" has half of a surrogate pair`},
 	} {
-		_, do, err := parseCommand([]byte(tt.line))
+		_, do, err := newCommandParser().parse([]byte(tt.line))
 		switch {
 		case tt.want == "" && (err != nil || do == nil):
 			t.Errorf("%s is refused: %v", tt.line, err)
@@ -62,46 +71,75 @@ func TestParseCommand(t *testing.T) {
 		}
 	}
 	for _, line := range []string{`{"id":7}`, `{"id":7,"op":"fly"}`, `{"id":7,"op":"send"}`, `{"id":7,"op":"stopped","re":"x"}`} {
-		if cmd, _, err := parseCommand([]byte(line)); err == nil || cmd.ID != "7" {
+		if cmd, _, err := newCommandParser().parse([]byte(line)); err == nil || cmd.ID != "7" {
 			t.Errorf("%s: got the id %q, %v; want 7 and an error", line, cmd.ID, err)
 		}
 	}
 }
 
-// No line that a program writes makes fabric-node panic. An accepted line has all fields that its operation
-// needs.
-func FuzzParseCommand(f *testing.F) {
-	f.Add(`{"op":"send","to":"a","data":"\ud83d"}`)
-	f.Add(`{"op":"join","group":"g","workers":2,"id":1}`)
-	f.Fuzz(func(t *testing.T, line string) {
-		cmd, do, err := parseCommand([]byte(line))
-		if err == nil && (do == nil || Forms[cmd.Op] == nil) {
-			t.Errorf("%q is understood as %+v, %v", line, cmd, err)
+// One parser reads all lines, and the reader reuses the memory of each line for the next.
+func TestParsedCommandsKeepTheirValues(t *testing.T) {
+	parser := newCommandParser()
+	for _, tt := range []struct {
+		line string
+		want command
+	}{
+		{`{"op":"send","id":"x","to":"a","data":"hi"}`, command{Op: "send", ID: `"x"`, To: "a", Data: lineText("hi")}},
+		{`{"op":"send","to":"a"}`, command{Op: "send", To: "a"}},
+		{`{"op":"send","to":"a","data":""}`, command{Op: "send", To: "a", Data: lineText{}}},
+		{`{"op":"send","to":"a","data_base64":"\/wA="}`, command{Op: "send", To: "a", Data: lineText{0xff, 0}}},
+		{` { "\u006fp" : "s\u0065nd", "to":"\u0061", "data":"\"\n" } `, command{Op: "send", To: "a", Data: lineText("\"\n")}},
+		{`{"op":"send","to":"a","to":"b","unknown":null}`, command{Op: "send", To: "b"}},
+		{`{"op":"done","re":18446744073709551615,"postpone_ms":1.5}`, command{Op: "done", Re: 1<<64 - 1, PostponeMS: new(1.5)}},
+		{`{"op":"release","lock":""}`, command{Op: "release", hasLock: true}},
+	} {
+		line := []byte(tt.line)
+		got, _, err := parser.parse(line)
+		clear(line)
+
+		tt.want.size = len(line)
+		tt.want.hasOp = true
+		if err != nil || !reflect.DeepEqual(*got, tt.want) {
+			t.Errorf("%s: got %+v, %v; want %+v", tt.line, *got, err, tt.want)
 		}
-	})
+	}
 }
 
-func TestReadLines(t *testing.T) {
-	const limit = 40 << 10 // more than the reader's buffer
-	in := "\r\none\n" + strings.Repeat("x", 2*limit) + "y\ntwo\r\n" + strings.Repeat("x", limit-1) + "\nlast"
-	var got []string
-	for line, err := range readLines(bufio.NewReaderSize(strings.NewReader(in), 4<<10), limit) {
-		switch {
-		case errors.Is(err, errLineTooLong):
-			got = append(got, "too long")
-		case len(line) > 100:
-			got = append(got, "long")
-		default:
-			got = append(got, string(line))
+func TestParsingASendAllocatesOnlyItsCommandAndValues(t *testing.T) {
+	parser, line := newCommandParser(), []byte(`{"op":"send","to":"web-1","data":"hello"}`)
+	if got := testing.AllocsPerRun(100, func() { parser.parse(line) }); got > 3 {
+		t.Errorf("got %v allocations, want at most 3", got)
+	}
+}
+
+// No line that a program writes makes fabric-node panic. An accepted line names a known operation,
+// and has the fields that package encoding/json finds.
+func FuzzParseCommand(f *testing.F) {
+	f.Add(`{"op":"send","to":"a","data":"\ud83d"}`)
+	f.Add(`{"op":"send","to":"\u0061","data":"a\tb","data":"c"}`)
+	f.Add(`{"op":"join","group":"g","workers":2,"id":1}`)
+	parser := newCommandParser()
+	f.Fuzz(func(t *testing.T, line string) {
+		cmd, do, err := parser.parse([]byte(line))
+		if err != nil {
+			return
 		}
-	}
-	if want := "one,too long,two,long,last"; strings.Join(got, ",") != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-	endless := strings.NewReader(strings.Repeat("x", 10*limit))
-	for _, err := range readLines(bufio.NewReaderSize(endless, 4<<10), limit) {
-		if !errors.Is(err, errLineTooLong) || endless.Len() < 8*limit {
-			t.Errorf("got %v with %d bytes unread, want errLong as soon as the limit is passed", err, endless.Len())
+		if do == nil || Forms[cmd.Op] == nil {
+			t.Fatalf("%q is understood as %+v", line, cmd)
 		}
-	}
+
+		var fields map[string]json.RawMessage
+		if err := json.Unmarshal([]byte(strings.TrimPrefix(line, "\uFEFF")), &fields); err != nil {
+			t.Fatalf("%q is accepted, but is no JSON object: %v", line, err)
+		}
+		var to, data string
+		json.Unmarshal(fields["to"], &to)
+		json.Unmarshal(fields["data"], &data)
+		if string(cmd.To) != to {
+			t.Errorf("%q: got the receiver %q, want %q", line, cmd.To, to)
+		}
+		if fields["data_base64"] == nil && !bytes.Equal(cmd.Data, []byte(data)) {
+			t.Errorf("%q: got the data %q, want %q", line, cmd.Data, data)
+		}
+	})
 }
