@@ -343,3 +343,24 @@ func TestFollowerChecksTheHeadOfALongView(t *testing.T) {
 		}
 	})
 }
+
+// Each late follower reads the view. With a copy of its own, memory would grow with the square of
+// the nodes in a process.
+func TestLateFollowersOfOneProcessShareTheirMembers(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		h := newSignalBus()
+		a := startNode(t, s, h, "a", true)
+		a.wants.Store(named("a", "b", "c"))
+		a.awaitMembers(t, 3)
+		h.mute(true)
+
+		first := startNode(t, s, h, "b", false).awaitMembers(t, 3)
+		second := startNode(t, s, h, "c", false).awaitMembers(t, 3)
+
+		for i, want := range first.Members {
+			if got := second.Members[i]; got != want {
+				t.Errorf("the second follower has %s at %p, want it at %p", want.PID, got, want)
+			}
+		}
+	})
+}

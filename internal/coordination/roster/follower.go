@@ -143,7 +143,9 @@ func (r *Roster) applyAnnouncement(a *announcement) bool {
 	case a.After != v.Token, a.Prev != v.Epoch, a.Prev == a.Epoch:
 		return false // an announcement was missed, or the bucket is new
 	}
-	r.advance(v.apply(*a))
+	next := v.apply(*a)
+	viewCache.add(next)
+	r.advance(next)
 	return true
 }
 
@@ -235,6 +237,9 @@ func (r *Roster) readStoredView(ctx context.Context) (*View, error) {
 	r.mu.Unlock()
 	if err != nil {
 		r.view.Update(func(v *View) (*View, bool) { return v, true }) // wake those who wait for a change
+		return nil, err
 	}
-	return v, err
+
+	viewCache.share(v)
+	return v, nil
 }
