@@ -115,6 +115,9 @@ func receiveLarge(ctx context.Context, n *fabric.Node, p roleConfig, stop <-chan
 const (
 	largeCount  = 20 // messages per round
 	largeWindow = 4  // how many plain messages may be in flight
+
+	defaultMaxPayload = "1MB"
+	raisedMaxPayload  = "16MB" // a plain message fits as a whole
 )
 
 // A largeMessageBench is a server, a receiver of large messages in another process, and two senders in this
@@ -129,9 +132,9 @@ type largeMessageBench struct {
 	data     []byte
 }
 
-func newLargeMessageBench(b *testing.B) *largeMessageBench {
+func newLargeMessageBench(b *testing.B, maxPayload string) *largeMessageBench {
 	// Four messages of 10 MB may exceed the default max_pending: the server then ends the connection.
-	s := natstest.StartSetup(b, 1, natstest.Setup{Config: "max_payload: 16MB, max_pending: 256MB"})
+	s := natstest.StartSetup(b, 1, natstest.Setup{Config: "max_pending: 256MB, max_payload: " + maxPayload})
 	r := &largeMessageBench{b: b, ctx: natstest.Within(b, 10*nodetest.WaitTimeout), nc: s.Connect(), data: make([]byte, largeSize)}
 	r.receiver = startRole(b, roleConfig{Role: "large-counter", PID: "receiver", URL: s.URL(), Count: largeCount, Size: largeSize})
 	r.receiver.await("ready", atLeast(1))
@@ -185,24 +188,27 @@ func (r *largeMessageBench) plainWhole() float64 {
 // BenchmarkLargeProcesses sends 10 MB in mode Reliable, with the sender, the server and the receiver in
 // separate processes, and compares that with plain nats.go. "parts" publishes pieces of 256 KiB without
 // reassembly or retransmission. "whole" publishes 10 MB at a time, with four messages in flight. With
-// "apart", plain nats.go has its own server and receiver, whose memory the fabric has not touched. All
+// "apart", plain nats.go has its own server and receiver, whose memory the fabric has not touched. With
+// "default", only the server of plain nats.go accepts more than the default max_payload. All
 // receivers read the data. x-raw is the throughput relative to nats.go, as the median of alternating
 // rounds.
 func BenchmarkLargeProcesses(b *testing.B) {
 	for _, bb := range []struct {
-		name  string
-		plain func(*largeMessageBench) float64
-		apart bool
+		name          string
+		plain         func(*largeMessageBench) float64
+		apart         bool
+		ourMaxPayload string
 	}{
-		{"parts", (*largeMessageBench).plainParts, false},
-		{"whole", (*largeMessageBench).plainWhole, false},
-		{"whole-apart", (*largeMessageBench).plainWhole, true},
+		{name: "parts", plain: (*largeMessageBench).plainParts, ourMaxPayload: raisedMaxPayload},
+		{name: "whole", plain: (*largeMessageBench).plainWhole, ourMaxPayload: raisedMaxPayload},
+		{name: "whole-apart", plain: (*largeMessageBench).plainWhole, apart: true, ourMaxPayload: raisedMaxPayload},
+		{name: "whole-default", plain: (*largeMessageBench).plainWhole, apart: true, ourMaxPayload: defaultMaxPayload},
 	} {
 		b.Run(bb.name, func(b *testing.B) {
-			ours := newLargeMessageBench(b)
+			ours := newLargeMessageBench(b, bb.ourMaxPayload)
 			theirs := ours
 			if bb.apart {
-				theirs = newLargeMessageBench(b)
+				theirs = newLargeMessageBench(b, raisedMaxPayload)
 			}
 			bb.plain(theirs)
 			ours.reliable()
