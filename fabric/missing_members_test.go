@@ -2,6 +2,7 @@ package fabric_test
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"strings"
@@ -202,6 +203,7 @@ func TestLeavingSenderWaitsForAReconnectingMember(t *testing.T) {
 		arrived, reported []uint64
 	}{
 		"the view still lists the member": {mode: fabric.Standard, listed: true, arrived: all},
+		"Reliable, on the link":           {mode: fabric.Reliable, listed: true, arrived: all},
 		"Standard":                        {mode: fabric.Standard, arrived: all},
 		"a passive sender":                {mode: fabric.Standard, passive: true, arrived: all},
 		"Reliable":                        {mode: fabric.Reliable, arrived: all},
@@ -244,6 +246,8 @@ func TestCrashFailsNoLeavingSender(t *testing.T) {
 		"the view still lists the member": {listed: true, timeout: time.Minute, limit: 2*time.Second + soon, lines: 1},
 		"Standard":                        {timeout: time.Minute, limit: 2*time.Second + soon, lines: 1},
 		"Reliable":                        {mode: fabric.Reliable, timeout: time.Minute, limit: 2*time.Second + soon, lines: 1},
+		"Reliable, on the link":           {mode: fabric.Reliable, listed: true, timeout: time.Minute, limit: 2*time.Second + soon, lines: 1},
+		"a short deadline, on the link":   {mode: fabric.Reliable, listed: true, timeout: time.Second, limit: time.Second, lines: 1},
 		"a short deadline":                {listed: true, timeout: time.Second, limit: time.Second, lines: 1},
 		"the crash was 2 s ago":           {sinceCrash: 2 * time.Second, timeout: time.Minute, limit: soon, lines: 1},
 		"a new sender after the lease":    {joinsLate: true, sinceCrash: time.Minute, timeout: time.Minute, limit: soon},
@@ -276,6 +280,167 @@ func TestCrashFailsNoLeavingSender(t *testing.T) {
 			})
 		}
 	}
+}
+
+// broadcastBeforeTheViewChanges leaves the broadcasts 2 and 3 on an established link to away, which
+// can reconnect after the given outage. The first broadcast arrives.
+func (o *memberOutage) broadcastBeforeTheViewChanges(outage time.Duration) {
+	o.broadcast(1, 0)
+	mustFlush(o.t, o.t.Context(), o.sender)
+	o.disconnect(outage)
+	o.broadcast(2, 0)
+}
+
+func TestLeavingWithBroadcastsOnTheLinkToAMissingMember(t *testing.T) {
+	natstest.Medium(t)
+	const wait = 2300 * time.Millisecond
+	first, all := idRange(1, 1), idRange(1, 3)
+	for name, row := range map[string]struct {
+		outage, sinceOutage time.Duration
+		limit               time.Duration
+		arrived             []uint64
+		lines               int64
+	}{
+		"it has crashed":       {outage: time.Hour, limit: wait, arrived: first, lines: 1},
+		"it crashed 2 s ago":   {outage: time.Hour, sinceOutage: 2 * time.Second, limit: 300 * time.Millisecond, arrived: first, lines: 1},
+		"it returns":           {outage: time.Second, limit: wait, arrived: all},
+		"it has just returned": {outage: time.Second, sinceOutage: 2100 * time.Millisecond, limit: time.Second, arrived: all},
+	} {
+		for call, end := range waysToLeave {
+			runMemberOutage(t, name+", "+call, func(t *testing.T, o *memberOutage) {
+				o.joinSender(fabric.Reliable)
+				o.broadcastBeforeTheViewChanges(row.outage)
+				time.Sleep(row.sinceOutage)
+
+				began := time.Now()
+				natstest.Check(t, end(o.sender, within(t, time.Minute)))
+
+				if took := time.Since(began); took > row.limit {
+					t.Errorf("%s took %v, want at most %v", call, took, row.limit)
+				}
+				if got := o.givenUp.Load(); got != row.lines {
+					t.Errorf("the sender has logged %d missing members, want %d", got, row.lines)
+				}
+				time.Sleep(time.Second)
+				o.want(row.arrived, nil)
+			})
+		}
+	}
+}
+
+func TestLargeBroadcastToACrashedMemberFailsNoLeavingSender(t *testing.T) {
+	natstest.Medium(t)
+	for name, row := range map[string]struct {
+		size    int
+		refused bool
+	}{
+		"it fits the window":       {size: 300 << 10},
+		"it is aborted on the way": {size: 8 << 20, refused: true},
+	} {
+		for call, end := range waysToLeave {
+			runMemberOutage(t, name+", "+call, func(t *testing.T, o *memberOutage) {
+				o.joinSender(fabric.Standard)
+				o.broadcast(4, 300<<10) // these widen the window
+				mustFlush(t, t.Context(), o.sender)
+				o.disconnect(time.Hour)
+				if err := o.sender.Broadcast(t.Context(), make([]byte, row.size)); (err != nil) != row.refused {
+					t.Fatalf("Broadcast returned %v, want an error: %t", err, row.refused)
+				}
+
+				began := time.Now()
+				natstest.Check(t, end(o.sender, within(t, time.Minute)))
+
+				if took := time.Since(began); took > 2300*time.Millisecond {
+					t.Errorf("%s took %v, want about 2 s", call, took)
+				}
+				o.want(idRange(1, 4), nil)
+			})
+		}
+	}
+}
+
+// The link fails when the lease ends, which must cause no report once the sender is leaving.
+func TestLeaseOfACrashedMemberEndsWhileASenderLeaves(t *testing.T) {
+	natstest.Medium(t)
+	for call, end := range waysToLeave {
+		runMemberOutage(t, call, func(t *testing.T, o *memberOutage) {
+			o.joinSender(fabric.Reliable)
+			o.disconnect(time.Hour)
+			time.Sleep(o.away.LeaseLeft() - 500*time.Millisecond)
+			o.broadcast(1, 0)
+
+			natstest.Check(t, end(o.sender, within(t, time.Minute)))
+			o.want(nil, nil)
+		})
+	}
+}
+
+func TestLeaveReportsDirectSendsToACrashedMember(t *testing.T) {
+	natstest.Medium(t)
+	for _, mode := range []fabric.Mode{fabric.Standard, fabric.Reliable} {
+		runMemberOutage(t, mode.String(), func(t *testing.T, o *memberOutage) {
+			o.joinSender(fabric.Reliable)
+			o.disconnect(time.Hour)
+			mustSendMsg(t, t.Context(), o.sender, &fabric.Message{To: "away", Mode: mode})
+			o.broadcast(1, 0)
+
+			o.wantUnacknowledged(2)
+			o.want(nil, idRange(1, 2))
+		})
+	}
+}
+
+func TestLeaveReportsBroadcastsToAHungMember(t *testing.T) {
+	natstest.Medium(t)
+	runMemberOutage(t, "Reliable", func(t *testing.T, o *memberOutage) {
+		o.joinSender(fabric.Reliable, func(c *fabric.Config) { c.FinishTimeout = 3 * time.Second })
+		o.link.Cut()
+		o.broadcast(2, 0)
+
+		began := time.Now()
+		o.wantUnacknowledged(2)
+
+		if took := time.Since(began); took < 3*time.Second {
+			t.Errorf("Leave took %v, want its FinishTimeout of 3 s", took)
+		}
+		o.want(nil, idRange(1, 2))
+	})
+}
+
+func (o *memberOutage) wantUnacknowledged(count int) {
+	o.t.Helper()
+	err := o.sender.Leave(o.t.Context())
+	if lost, ok := errors.AsType[*fabric.DrainError](err); !ok || lost.Unacknowledged != count {
+		o.t.Errorf("Leave returned %v, want %d unacknowledged messages", err, count)
+	}
+}
+
+func TestRunningSenderReportsBroadcastsOnTheLinkToACrashedMember(t *testing.T) {
+	natstest.Medium(t)
+	runMemberOutage(t, "Reliable", func(t *testing.T, o *memberOutage) {
+		o.joinSender(fabric.Reliable)
+		o.broadcastBeforeTheViewChanges(time.Hour)
+
+		if err := o.sender.Flush(within(t, time.Minute)); !errors.Is(err, fabric.ErrUnknownOutcome) {
+			t.Errorf("Flush returned %v, want ErrUnknownOutcome", err)
+		}
+		o.want(idRange(1, 1), idRange(2, 3))
+	})
+}
+
+func TestAckedBroadcastFailsForACrashedMemberDuringADrain(t *testing.T) {
+	natstest.Medium(t)
+	runMemberOutage(t, "large", func(t *testing.T, o *memberOutage) {
+		o.joinSender(fabric.Acked)
+		o.disconnect(time.Hour)
+		sent := natstest.Go(func() error { return o.sender.Broadcast(within(t, time.Minute), make([]byte, 300<<10)) })
+		time.Sleep(10 * time.Millisecond)
+
+		natstest.Check(t, o.sender.Drain(within(t, time.Minute)))
+		if u, ok := errors.AsType[fabric.Undeliverable](<-sent); !ok || u.To != "away" {
+			t.Errorf("Broadcast returned %v, want an Undeliverable for away", u)
+		}
+	})
 }
 
 func TestLeavingSenderHardlyWaitsForADrainingMember(t *testing.T) {

@@ -43,6 +43,10 @@ type Host struct {
 	RouteGroup func(ctx context.Context, group string) any
 	// CloseInbox makes the node reject further messages to its PID, because nothing will read them.
 	CloseInbox func()
+	// BeginLeaving makes Flush ignore the broadcasts that a disconnected member has not
+	// acknowledged, as in a drain. The caller must then give such members their time with
+	// FinishSends.
+	BeginLeaving func()
 	// FinishSends is for a member that no longer reads its inbox, and is about to leave. It waits
 	// for the acknowledgements of its messages and for members that lack a broadcast, as Leave
 	// does, until ctx or the lease ends. It passes the unacknowledged messages to OnUndeliverable,

@@ -123,7 +123,8 @@ func (l *Link) probeNow(now time.Time) {
 	}
 }
 
-// Fail closes the link with err, and calls Config.OnFailure for each unacknowledged message.
+// Fail closes the link with err, and calls Config.OnFailure for each unacknowledged message,
+// except for the broadcasts to a missing receiver that no call waits for.
 func (l *Link) Fail(err error) { l.fail(err, false) }
 
 // fail implements Fail. If retryOnNewLink is true, blocked senders get ErrLinkReplaced instead of err.
@@ -142,6 +143,9 @@ func (l *Link) fail(err error, retryOnNewLink bool) {
 		return // the writer gets the error from its own call, and may still call Acknowledged
 	}
 	for _, p := range l.unackedMessages() { // with mu held, so that AwaitAcked returns only after these calls
+		if l.isReceiverMissing() && !p.kind.AwaitsReply() {
+			continue
+		}
 		l.pub.cfg.OnFailure(Failure{To: l.dest.PID, Kind: p.kind, ID: p.id, Secret: p.secret, Err: err, EarlyFor: l.earlyFor[p.first]})
 	}
 	l.unacked, l.unackedLarge = nil, nil
@@ -159,11 +163,20 @@ func (l *Link) AwaitAcked(ctx context.Context) error { return l.awaitAcked(ctx, 
 
 // awaitAcked is AwaitAcked with a timeout as for awaitProgress. If only Standard messages are left,
 // it waits until Config.Timeout after the last ack of a message, or after since if that is later.
-// A busy receiver extends both limits: see turnWait.
+// A busy receiver extends both limits: see turnWait. For a missing receiver, awaitAcked waits only
+// until a new probe has bounced.
 func (l *Link) awaitAcked(ctx context.Context, timeout time.Duration, since time.Time) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.err == nil && l.isReceiverMissing() { // it may be back, and the next probe may be 2 s away
+		l.timer = newProbeTimer(time.Now())
+		l.sendProbe()
+	}
+
 	for last := l.win.Next() - 1; l.err == nil && l.win.Acked() < last; {
+		if l.isReceiverMissing() && l.timer.bounced {
+			return nil
+		}
 		limit := timeout
 		if l.hasOnlyStandard() {
 			silent := min(time.Since(since), time.Since(l.standard.ackedAt))
