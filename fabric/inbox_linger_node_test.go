@@ -2,6 +2,7 @@ package fabric_test
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -153,4 +154,35 @@ func TestUnreadBacklogDelaysOnlyOneSend(t *testing.T) {
 
 		wantIDs(t, "handled without a wait", handled, 1, 2)
 	})
+}
+
+// A program that forwards its backlog must learn of an outage from the call, so that it can retry.
+func TestForwardedMessageFailsWhileDisconnected(t *testing.T) {
+	for name, forwarded := range map[string]fabric.Message{
+		"a send":           {To: "a"},
+		"a Fast send":      {To: "a", Mode: fabric.Fast},
+		"a broadcast":      {To: fabric.Everyone},
+		"a Fast broadcast": {To: fabric.Everyone, Mode: fabric.Fast},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			a := join(t, s, "a")
+			b, link := joinLink(t, s, "b")
+			await(t, a, "a", "b")
+			for range 2 {
+				mustSend(t, t.Context(), a, "b", nil)
+			}
+			time.Sleep(time.Second)
+			link.Sever()
+			defer link.Heal()
+			time.Sleep(100 * time.Millisecond)
+
+			natstest.Must(b.Receive(t.Context()))(t)
+			err := b.SendMsg(t.Context(), &forwarded)
+
+			if !errors.Is(err, fabric.ErrDisconnected) {
+				t.Errorf("got %v, want ErrDisconnected", err)
+			}
+			natstest.Must(b.Receive(t.Context()))(t) // Leave would report an unread message
+		})
+	}
 }

@@ -37,13 +37,14 @@ type linger struct {
 	timer *time.Timer // nil before the first call of begin; guarded by Publisher.mu
 }
 
-// begin reports whether the next messages must be queued without waking Run. now is relative to
-// l.start. The publisher must be idle, and the caller holds Publisher.mu.
-func (l *linger) begin(now time.Duration) bool {
-	if !l.inboxHasMore.Load() || now < time.Duration(l.pausedUntil.Load()) {
-		return false
-	}
+// expectsMore reports whether further messages are likely to follow. now is relative to l.start.
+func (l *linger) expectsMore(now time.Duration) bool {
+	return l.inboxHasMore.Load() && now >= time.Duration(l.pausedUntil.Load())
+}
 
+// begin starts a wait, during which messages are queued without waking Run. The publisher must be
+// idle, and the caller holds Publisher.mu.
+func (l *linger) begin() {
 	l.active.Store(true)
 	if l.timer == nil {
 		l.timer = time.AfterFunc(maxLinger, l.expire)
@@ -54,7 +55,6 @@ func (l *linger) begin(now time.Duration) bool {
 	if !l.inboxHasMore.Load() { // another goroutine has emptied the inbox before active was set
 		l.end()
 	}
-	return true
 }
 
 // end wakes Run if messages linger.
