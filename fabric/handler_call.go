@@ -39,7 +39,8 @@ type workerState struct {
 	ctx  context.Context // the parent of each message's context
 
 	// outcome is that of the worker's latest message. It stays nil in a prompt call.
-	outcome atomic.Pointer[work.Outcome]
+	outcome  atomic.Pointer[work.Outcome]
+	outcomes work.OutcomeSlab // only the worker's goroutine uses it
 
 	goroutine atomic.Uint64
 	exited    atomic.Bool
