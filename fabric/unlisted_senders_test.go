@@ -9,9 +9,9 @@ import (
 )
 
 // joinGuestThatHasSpoken joins the guest b, from which a then receives a message.
-func joinGuestThatHasSpoken(t *testing.T, join joinFunc, a *fabric.Node) (*fabric.Node, *natstest.Link) {
+func joinGuestThatHasSpoken(t *testing.T, join joinFunc, a *fabric.Node, tune ...func(*fabric.Config)) (*fabric.Node, *natstest.Link) {
 	t.Helper()
-	guest, link := join("b", func(c *fabric.Config) { c.Guest = true })
+	guest, link := join("b", append(tune, func(c *fabric.Config) { c.Guest = true })...)
 	mustSend(t, t.Context(), guest, "a", nil)
 	natstest.Must(a.Receive(within(t, time.Second)))(t)
 	return guest, link
@@ -95,3 +95,45 @@ func TestPlainClientGetsSendsUnderAGuestsFormerPID(t *testing.T) {
 		}
 	})
 }
+
+// A job can exit without Leave just after its answer, while it still delays the confirmation.
+func TestDrainDoesNotWaitForTheLeaseOfACrashedGuest(t *testing.T) {
+	onOneServerAndOnThree(t, func(t *testing.T, join joinFunc) {
+		reported := new(idLog)
+		a, _ := join("a", reported.collectReports)
+		guest, link := joinGuestThatHasSpoken(t, join, a, withLongLease)
+		sendPattern(t, a, "s")
+		natstest.Must(guest.Receive(within(t, time.Second)))(t)
+		crash(guest, link)
+
+		began := time.Now()
+		_ = a.Drain(within(t, 5*time.Minute)) // it may count the message
+
+		if took := time.Since(began); took > 15*time.Second {
+			t.Errorf("Drain took %v, want at most 15 s", took)
+		}
+		wantIDs(t, "reported", reported, 1)
+	})
+}
+
+func TestReliableSendWaitsForTheLeaseOfAGuest(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		a := join(t, s, "a", func(c *fabric.Config) { c.Mode = fabric.Reliable })
+		guest, link := joinGuestThatHasSpoken(t, joinerFor(t, s), a, withLongLease)
+		handled := logHandled(t, guest)
+		standard := &fabric.Message{To: "b", Mode: fabric.Standard} // only this mode reads the session
+		natstest.Check(t, a.SendMsg(t.Context(), standard))
+		mustFlush(t, t.Context(), a)
+
+		link.Sever()
+		mustSend(t, t.Context(), a, "b", nil)
+		time.Sleep(20 * time.Second)
+		link.Heal()
+
+		mustFlush(t, within(t, 10*time.Second), a)
+		time.Sleep(10 * time.Millisecond)
+		wantIDs(t, "handled", handled, 1, 2)
+	})
+}
+
+func withLongLease(c *fabric.Config) { c.Lease = time.Minute }
