@@ -138,6 +138,9 @@ func (f unknownField) mattersTo(shape *consumerecord.Shape) bool {
 	return !slices.Contains([]string{`false`, `0`, `""`, `"0001-01-01T00:00:00Z"`}, string(f.value))
 }
 
+// isZero reports whether f has nothing but zero values, whatever type reads it.
+func (f unknownField) isZero() bool { return !f.mattersTo(&consumerecord.Shape{Open: true}) }
+
 func (f unknownField) members() (list []unknownField) {
 	object := parseObject(f.value)
 	for _, name := range object.names {

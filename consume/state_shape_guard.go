@@ -103,9 +103,8 @@ func (g *shapeGuard) checkDropped(ctx context.Context, key string, dropped []unk
 		}
 	}
 
-	anyType := &consumerecord.Shape{Open: true}
 	for _, field := range lacked {
-		if name := field.nameIn(g.own); field.mattersTo(anyType) && g.markLogged(name) {
+		if name := field.nameIn(g.own); !field.isZero() && g.markLogged(name) {
 			g.logger.Warn("dropping a stored field that the newest type of the states does not have; this is logged once for each field",
 				"field", name, "key", key)
 		}

@@ -32,7 +32,7 @@ func (k *fieldKeeper) keep(path []string, stored, before, after jsontext.Value) 
 	case bytes.Equal(stored, before):
 		return after
 	case bytes.Equal(before, after):
-		return stored
+		return withDerivedFields(stored, before)
 	case kind == '{' && before.Kind() == kind:
 		return k.keepInObject(path, stored, before, after)
 	case kind == '[' && before.Kind() == kind:
@@ -87,13 +87,54 @@ func (k *fieldKeeper) keepInList(path []string, stored, before, after jsontext.V
 			continue
 		}
 		nth, _ := slices.BinarySearch(then, i)
-		result[now[nth]] = all[i]
+		result[now[nth]] = withDerivedFields(all[i], known[i])
 	}
 
 	if after.Kind() != '[' {
 		return after
 	}
-	return slices.Concat([]byte("["), bytes.Join(result, []byte(",")), []byte("]"))
+	return encodeList(result)
+}
+
+// withDerivedFields returns stored, with the fields that only known has and that are not zero.
+// known is what the handler's type makes of stored. An unmarshaler has derived such fields, as from
+// a former name, and the program may delete that code once each key has had a message.
+//
+// A stored value stays even if known has another, because the type may not understand that value.
+func withDerivedFields(stored, known jsontext.Value) jsontext.Value {
+	changed := false
+	switch kind := stored.Kind(); {
+	case bytes.Equal(stored, known) || kind != known.Kind():
+	case kind == '{':
+		all, read := parseObject(stored), parseObject(known)
+		for _, name := range read.names {
+			value := read.values[name]
+			storedName, isStored := all.find(name)
+			if isStored {
+				value = withDerivedFields(all.values[storedName], value)
+			} else if (unknownField{value: value}).isZero() {
+				continue
+			}
+			changed = changed || !bytes.Equal(value, all.values[storedName])
+			all.set(storedName, value)
+		}
+		if changed {
+			return all.encode()
+		}
+	case kind == '[':
+		all, read := parseList(stored), parseList(known)
+		if len(all) != len(read) { // nothing says which elements belong together
+			break
+		}
+		for i, element := range all {
+			all[i] = withDerivedFields(element, read[i])
+			changed = changed || !bytes.Equal(all[i], element)
+		}
+		if changed {
+			return encodeList(all)
+		}
+	}
+	return stored
 }
 
 func indexesByContent(list [][]byte) map[string][]int {
@@ -129,6 +170,10 @@ func parseList(data jsontext.Value) [][]byte {
 		return nil
 	}
 	return splitValue(data)
+}
+
+func encodeList(elements [][]byte) jsontext.Value {
+	return slices.Concat([]byte("["), bytes.Join(elements, []byte(",")), []byte("]"))
 }
 
 // splitValue returns the elements of a list, or the names and values of an object in turn.
