@@ -69,7 +69,8 @@ func hasOutdatedNumber(key string, stream jetstream.StreamConfig) bool {
 	})
 }
 
-// sampleKeys returns up to sampledKeys keys that have a state.
+// sampleKeys returns the sampledKeys oldest keys that have a state. If there may be more, it adds
+// the key that has changed last, because the oldest may all come from a retired subject.
 func (r stateReader) sampleKeys(ctx context.Context) (keys []string, err error) {
 	last, err := r.getMsg(ctx, map[string]any{"last_by_subj": consumerecord.AllStates(r.progress)})
 	if err != nil || last.Seq == 0 {
@@ -86,10 +87,15 @@ func (r stateReader) sampleKeys(ctx context.Context) (keys []string, err error) 
 		}
 		return nil
 	})
-	if errors.Is(err, errEnough) {
-		err = nil
+	if !errors.Is(err, errEnough) {
+		return keys, err
 	}
-	return keys, err
+
+	newest := last.message(0)
+	if key, ok := consumerecord.KeyOfState(r.progress, newest.Subject, newest.Header); ok {
+		keys = append(keys, key)
+	}
+	return keys, nil
 }
 
 func (r stateReader) readKeyForm(ctx context.Context) (form consumerecord.KeyForm, found bool, err error) {
