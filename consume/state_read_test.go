@@ -2,8 +2,12 @@ package consume
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net"
 	"regexp"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -95,6 +99,39 @@ func TestScansDoNotEndAtAPendingCountOfZero(t *testing.T) {
 		group.Start = Start{New: true}
 		if plan, err := PlanReset(ctx, node, group); plan.PassedOver != keys {
 			t.Errorf("PlanReset = %+v, %v, want %d messages passed over", plan, err, keys)
+		}
+	})
+}
+
+func TestListThatCannotCatchUpSaysSo(t *testing.T) {
+	natstest.Medium(t)
+	withStates(t, func(t *testing.T, d *deployment) {
+		const keys = 20
+		a := d.startWithState("a", Config{}, func(_ context.Context, m *Message, text *string) error {
+			*text = strings.Repeat("x", 200<<10) + string(m.Data)
+			return nil
+		})
+		d.publish(keys, keys)
+		time.Sleep(2 * time.Second)
+		link := d.s.Link()
+		nc := natstest.Must(nats.Connect("", nats.InProcessServer(link)))(t)
+		defer nc.Close()
+		link.Rate(1 << 20)
+
+		// Each second changes twice as many bytes as the link carries.
+		var writer sync.WaitGroup
+		ctx := natstest.Within(t, 8*time.Second)
+		writer.Go(func() {
+			for i := 0; ctx.Err() == nil; i++ {
+				_ = d.js.Conn().Publish(fmt.Sprintf("orders.%d.new", i%keys), fmt.Append(nil, "change ", i))
+				time.Sleep(100 * time.Millisecond)
+			}
+		})
+		defer writer.Wait()
+
+		_, err := ListStates[string](ctx, a.process.node, Config{Group: "g", JetStream: natstest.JetStream(t, nc)})
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "faster connection") {
+			t.Errorf("ListStates = %v, want the deadline and the advice to use a faster connection", err)
 		}
 	})
 }
