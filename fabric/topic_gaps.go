@@ -174,8 +174,8 @@ func (g *topicGaps) newQueueReader(sub *queueSub) *gap.Reader {
 }
 
 // countArrival tells the decoder's reader that a one-way message to a topic has arrived.
-func (d *decoder) countArrival(m *Message) {
+func (d *decoder) countArrival(org *origin, id uint64) {
 	if d.topicReader != nil {
-		d.topicReader.Add(m.Topic, gap.Process{PID: string(m.From), Nonce: m.source.nonce}, m.ID)
+		d.topicReader.Add(&org.topicSource, id)
 	}
 }

@@ -39,13 +39,22 @@ type Reporter struct {
 	timer     *time.Timer            // nil while no report is due
 }
 
+// A Topic is a topic that one [Reporter] counts messages for. The caller keeps it between the
+// messages, which saves a lookup for each. Several Topics may have the same Hash.
+type Topic struct {
+	Hash wire.TopicHash
+	// position is where Reporter.runs had the topic's run at the last message. It is only a hint,
+	// because each report removes the runs. Reporter.mu guards it.
+	position int
+}
+
 // NewReporter returns a Reporter. The caller must end it with [Reporter.Close].
 func NewReporter(cfg ReporterConfig) *Reporter {
 	return &Reporter{cfg: cfg, start: time.Now()}
 }
 
 // Publish calls publish, and counts the message if that succeeds.
-func (r *Reporter) Publish(topic wire.TopicHash, id uint64, publish func() error) error {
+func (r *Reporter) Publish(topic *Topic, id uint64, publish func() error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := publish(); err != nil {
@@ -56,19 +65,30 @@ func (r *Reporter) Publish(topic wire.TopicHash, id uint64, publish func() error
 }
 
 // CountLost counts a message that was accepted from the program, but will never be published.
-func (r *Reporter) CountLost(topic wire.TopicHash, id uint64) {
+func (r *Reporter) CountLost(topic *Topic, id uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.count(topic, wire.ShortenID(id))
 }
 
 // count adds a message to the run of its topic. The caller holds r.mu.
-func (r *Reporter) count(topic wire.TopicHash, id wire.ShortID) {
-	if i, ok := r.runIndex[topic]; ok {
-		r.runs[i].Last = id
-		r.runs[i].Count++
-		return
+func (r *Reporter) count(topic *Topic, id wire.ShortID) {
+	if topic.position >= len(r.runs) || r.runs[topic.position].Topic != topic.Hash {
+		position, ok := r.runIndex[topic.Hash]
+		if !ok {
+			r.beginRun(topic.Hash, id)
+			return
+		}
+		topic.position = position
 	}
+
+	run := &r.runs[topic.position]
+	run.Last = id
+	run.Count++
+}
+
+// beginRun counts a topic's first message since the last report. The caller holds r.mu.
+func (r *Reporter) beginRun(topic wire.TopicHash, id wire.ShortID) {
 	if r.disabled.Load() {
 		return
 	}

@@ -47,7 +47,7 @@ func newReporterFixture(t *testing.T, maxPayload int) *reporterFixture {
 
 func (f *reporterFixture) publish(topic wire.TopicHash, ids ...uint64) {
 	for _, id := range ids {
-		f.Publish(topic, id, func() error { return nil })
+		f.Publish(&Topic{Hash: topic}, id, func() error { return nil })
 	}
 }
 
@@ -92,14 +92,38 @@ func TestReporterReportsRuns(t *testing.T) {
 		// A publish that fails does not count, but a message that is lost later does.
 		f.publish(1, 11, 13)
 		time.Sleep(interval / 2)
-		if err := f.Publish(1, 14, func() error { return errOffline }); err != errOffline {
+		if err := f.Publish(&Topic{Hash: 1}, 14, func() error { return errOffline }); err != errOffline {
 			t.Errorf("Publish = %v, want %v", err, errOffline)
 		}
-		f.CountLost(2, 15)
+		f.CountLost(&Topic{Hash: 2}, 15)
 		expectReports(t, f.after(interval/2), wire.TopicReport{
 			Earlier: 1, EarlierAt: time.Minute, SentAt: time.Minute + interval, Runs: []wire.TopicRun{
 				{Topic: 1, First: 11, Last: 13, Count: 2, BeganAt: time.Minute},
 				{Topic: 2, First: 15, Last: 15, Count: 1, BeganAt: time.Minute + interval/2},
+			},
+		})
+	})
+}
+
+func TestTopicOutlastsItsRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newReporterFixture(t, 1<<20)
+		kept := &Topic{Hash: 1}
+		f.publish(2, 1, 2)
+		f.CountLost(kept, 3)
+		f.CountLost(kept, 4)
+		f.after(interval)
+
+		// Another topic now has the position of the kept one, which another Topic also stands for.
+		f.publish(1, 5)
+		f.publish(2, 6)
+		f.CountLost(kept, 7)
+		f.publish(1, 8)
+
+		expectReports(t, f.after(interval), wire.TopicReport{
+			Earlier: 2, EarlierAt: interval, SentAt: 2 * interval, Runs: []wire.TopicRun{
+				{Topic: 1, First: 5, Last: 8, Count: 3, BeganAt: interval},
+				{Topic: 2, First: 6, Last: 6, Count: 1, BeganAt: interval},
 			},
 		})
 	})

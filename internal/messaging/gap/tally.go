@@ -14,35 +14,61 @@ type Process struct{ PID, Nonce string }
 // The zero value is ready, and safe for concurrent use.
 type Tally struct {
 	mu       sync.Mutex // guards arrivals and its values
-	arrivals map[source]*arrivals
+	arrivals map[sourceKey]*arrivals
 }
 
-// A source is one publisher on one topic.
-type source struct {
+// A Source is one publisher on one topic, as one [Tally] knows it. The reader keeps it between the
+// messages, which saves a lookup for each. There may be several Sources with the same names.
+type Source struct {
+	key sourceKey
+	// cached is the entry of Tally.arrivals that took the last message. Tally.mu guards it.
+	cached *arrivals
+}
+
+// NewSource returns the Source of a publisher's messages to a topic.
+func NewSource(topic string, from Process) Source {
+	return Source{key: sourceKey{topic: topic, from: from}}
+}
+
+type sourceKey struct {
 	topic string
 	from  Process
 }
 
-// arrivals are the unreported messages of one source.
+// arrivals are the unreported messages of one source. They have IDs exactly while they are in
+// Tally.arrivals, which tells a Source whether its cached entry is still valid.
 type arrivals struct {
 	ids   []wire.ShortID // in the order of arrival
 	swept int            // how many of the ids were there at the last sweep
 }
 
 // Add records a message. It does not block.
-func (t *Tally) Add(topic string, from Process, id uint64) {
+func (t *Tally) Add(src *Source, id uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	key := source{topic: topic, from: from}
+	if src.cached == nil || len(src.cached.ids) == 0 {
+		src.cached = t.entry(src.key)
+	}
+	src.cached.ids = append(src.cached.ids, wire.ShortenID(id))
+}
+
+// entry returns the arrivals of a source, which may be new. The caller holds t.mu, and adds an ID.
+func (t *Tally) entry(key sourceKey) *arrivals {
 	a := t.arrivals[key]
 	if a == nil {
 		if t.arrivals == nil {
-			t.arrivals = map[source]*arrivals{}
+			t.arrivals = map[sourceKey]*arrivals{}
 		}
 		a = new(arrivals)
 		t.arrivals[key] = a
 	}
-	a.ids = append(a.ids, wire.ShortenID(id))
+	return a
+}
+
+// remove forgets a source, and frees its IDs even if a Source still has a. The caller holds t.mu.
+func (t *Tally) remove(key sourceKey, a *arrivals) {
+	a.ids = nil
+	delete(t.arrivals, key)
 }
 
 // take reports whether the whole run has arrived. If so, it forgets the run and all earlier IDs.
@@ -52,7 +78,7 @@ func (t *Tally) Add(topic string, from Process, id uint64) {
 func (t *Tally) take(topic string, from Process, run wire.TopicRun) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	key := source{topic: topic, from: from}
+	key := sourceKey{topic: topic, from: from}
 	a := t.arrivals[key]
 	if a == nil || uint64(run.Count) > uint64(len(a.ids)) {
 		return false
@@ -66,7 +92,7 @@ func (t *Tally) take(topic string, from Process, run wire.TopicRun) bool {
 		a.ids = a.ids[end:]
 		a.swept = max(a.swept-end, 0)
 		if len(a.ids) == 0 {
-			delete(t.arrivals, key)
+			t.remove(key, a)
 		}
 		return true
 	}
@@ -82,7 +108,7 @@ func (t *Tally) sweep() {
 		a.ids = a.ids[a.swept:]
 		a.swept = len(a.ids)
 		if len(a.ids) == 0 {
-			delete(t.arrivals, key)
+			t.remove(key, a)
 		}
 	}
 }
@@ -91,5 +117,8 @@ func (t *Tally) sweep() {
 func (t *Tally) reset() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.arrivals = nil
+	for key, a := range t.arrivals {
+		t.remove(key, a)
+	}
+	t.arrivals = nil // an emptied map would keep its memory
 }

@@ -27,10 +27,10 @@ func TestTallyTake(t *testing.T) {
 		{"without its last message", []uint64{1, 3, 5, 9}, false},
 	} {
 		var tally Tally
-		tally.Add("other", web, 3)
-		tally.Add("news", Process{PID: web.PID, Nonce: "former"}, 3)
+		tally.Add(new(NewSource("other", web)), 3)
+		tally.Add(new(NewSource("news", Process{PID: web.PID, Nonce: "former"})), 3)
 		for _, id := range row.arrived {
-			tally.Add("news", web, id)
+			tally.Add(new(NewSource("news", web)), id)
 		}
 
 		if got := tally.take("news", web, runOf[uint64](3, 5, 6)); got != row.want {
@@ -41,10 +41,10 @@ func TestTallyTake(t *testing.T) {
 
 func TestTallyKeepsAnIDForOneSweep(t *testing.T) {
 	var tally Tally
-	tally.Add("news", web, 1)
+	tally.Add(new(NewSource("news", web)), 1)
 	tally.sweep()
-	tally.Add("news", web, 2)
-	tally.Add("news", web, 3)
+	tally.Add(new(NewSource("news", web)), 2)
+	tally.Add(new(NewSource("news", web)), 3)
 	tally.sweep()
 
 	if tally.take("news", web, runOf[uint64](1)) {
@@ -59,6 +59,30 @@ func TestTallyKeepsAnIDForOneSweep(t *testing.T) {
 	}
 }
 
+func TestSourceOutlastsItsEntry(t *testing.T) {
+	for name, forget := range map[string]func(*Tally){
+		"a report has taken its IDs": func(tally *Tally) { tally.take("news", web, runOf[uint64](1)) },
+		"its IDs have been swept": func(tally *Tally) {
+			tally.sweep()
+			tally.sweep()
+		},
+		"the tally has been reset": (*Tally).reset,
+	} {
+		var tally Tally
+		kept, other := NewSource("news", web), NewSource("news", web)
+		tally.Add(&kept, 1)
+		forget(&tally)
+
+		tally.Add(&other, 2)
+		tally.Add(&kept, 3)
+		tally.Add(&other, 4)
+
+		if !tally.take("news", web, runOf[uint64](2, 3, 4)) {
+			t.Errorf("%s: the next run is missing", name)
+		}
+	}
+}
+
 // Without a loss, every run is found, whatever the IDs and however many earlier ones are unclaimed.
 func FuzzTallyRaisesNoFalseAlarm(f *testing.F) {
 	f.Add([]byte{7, 7}, []byte{7, 7, 7, 7, 7}, uint8(1))
@@ -66,7 +90,7 @@ func FuzzTallyRaisesNoFalseAlarm(f *testing.F) {
 	f.Fuzz(func(t *testing.T, unclaimed, ids []byte, size uint8) {
 		var tally Tally
 		for _, id := range slices.Concat(unclaimed, ids) {
-			tally.Add("news", web, uint64(id))
+			tally.Add(new(NewSource("news", web)), uint64(id))
 		}
 
 		for run := range slices.Chunk(ids, 1+int(size)) {

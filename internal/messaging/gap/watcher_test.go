@@ -57,7 +57,7 @@ func TestWatcher(t *testing.T) {
 	}{
 		{"a run has arrived", func(s *scene) {
 			s.wait(1)
-			s.reader.Add("news", web, 1)
+			s.reader.Add(new(NewSource("news", web)), 1)
 			s.report(wire.TopicReport{Runs: s.run(1, 0)})
 		}, nil},
 		{"a run is missing", func(s *scene) {
@@ -70,14 +70,14 @@ func TestWatcher(t *testing.T) {
 		}, nil},
 		{"a run from before the subscription has the ID of the next run", func(s *scene) {
 			s.wait(1)
-			s.reader.Add("news", web, 7)
+			s.reader.Add(new(NewSource("news", web)), 7)
 			s.report(wire.TopicReport{Runs: s.run(7, 1001*time.Millisecond)})
 			s.report(wire.TopicReport{Runs: s.run(7, 0), Earlier: 1})
 		}, nil},
 		{"the report overtakes its run", func(s *scene) {
 			s.wait(1)
 			s.reader.CatchUp = func() bool {
-				s.reader.Add("news", web, 1)
+				s.reader.Add(new(NewSource("news", web)), 1)
 				return true
 			}
 			s.report(wire.TopicReport{Runs: s.run(1, 0)})
@@ -120,7 +120,7 @@ func TestWatcher(t *testing.T) {
 		}, nil},
 		{"a forgotten publisher returns", func(s *scene) {
 			s.wait(1)
-			s.reader.Add("news", web, 1)
+			s.reader.Add(new(NewSource("news", web)), 1)
 			s.report(wire.TopicReport{Runs: s.run(1, 0), State: wire.PublisherResting})
 			s.wait(forgetTicks + 1)
 			s.report(wire.TopicReport{Earlier: 1, EarlierAt: time.Hour + time.Second})
