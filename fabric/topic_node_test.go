@@ -29,6 +29,28 @@ func TestTopicRefusesModesThatPromiseDelivery(t *testing.T) {
 	})
 }
 
+func TestPlainSubjectRefusesModesThatPromiseDelivery(t *testing.T) {
+	fabrictest.FakeTime(t, func(t *testing.T) {
+		node := fabrictest.New(t).Join("a", func(c *fabric.Config) { c.Mode = fabric.Standard })
+		send := func(mode fabric.Mode) error {
+			return node.SendMsg(t.Context(), &fabric.Message{To: fabric.External, Topic: "orders.created", Mode: mode})
+		}
+
+		for _, mode := range []fabric.Mode{fabric.Standard, fabric.Acked, fabric.Reliable, fabric.Durable} {
+			err := send(mode)
+			_, refused := errors.AsType[*fabric.ConfigError](err)
+			if !refused || !strings.Contains(err.Error(), "a request or a JetStream stream") {
+				t.Errorf("SendMsg in mode %v = %v, want a ConfigError that advises a request or a stream", mode, err)
+			}
+		}
+		for _, mode := range []fabric.Mode{0, fabric.Fast} {
+			if err := send(mode); err != nil {
+				t.Errorf("SendMsg in mode %v = %v, want nil", mode, err)
+			}
+		}
+	})
+}
+
 func TestTopicAcceptsStandardThatTheMessageHasNotNamed(t *testing.T) {
 	fabrictest.FakeTime(t, func(t *testing.T) {
 		f, ctx := fabrictest.New(t), t.Context()
@@ -42,7 +64,9 @@ func TestTopicAcceptsStandardThatTheMessageHasNotNamed(t *testing.T) {
 			t.Fatalf("the relay got the mode %v, want standard", m.Mode)
 		}
 
-		m.To, m.Topic, m.ID = "", "news", 0
+		m.To, m.Topic, m.ID = fabric.External, "orders.created", 0
+		natstest.Check(t, relay.SendMsg(ctx, m))
+		m.To, m.Topic = "", "news"
 		natstest.Check(t, relay.SendMsg(ctx, m))
 		natstest.Check(t, relay.Publish(ctx, "news", []byte("published")))
 
