@@ -288,7 +288,7 @@ func TestWhatJSONLoses(t *testing.T) {
 		// Embedded structs.
 		"an embedded type, not exported": {struct{ rows }{rows{7}}, kept},
 		"two fields with one name":       {Invoice{Order{ID: 1}, Customer{ID: 3}}, lost("field ID")},
-		"the same while both are zero":   {Invoice{Order: Order{Total: 2}}, kept},
+		"the same while both are zero":   {Invoice{Total: 2}, kept},
 		"one struct embedded on two paths": {struct {
 			Buyer
 			Seller
