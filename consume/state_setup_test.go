@@ -96,7 +96,7 @@ func TestGroupGetsStatesInARollingDeploy(t *testing.T) {
 			var cursor struct{ Stream string }
 			entry := natstest.Must(bucketOf(old.node).Get(t.Context(), consumerecord.CursorKey("g", part)))(t)
 			if err := json.Unmarshal(entry.Value, &cursor); err != nil || cursor.Stream == "ORDERS" {
-				t.Errorf("the cursor of partition %d is %s, want one that release 0.22.0 refuses", part, entry.Value)
+				t.Errorf("the cursor of partition %d is %s, want one that a member without states refuses", part, entry.Value)
 			}
 		}
 		d.startWithState("b", Config{}, countOrder).awaitTotals(t, 4, 3)

@@ -8,9 +8,8 @@ import (
 // A key of a set is stored in one of two forms. A plain key has only letters, digits, '_', '-', '.'
 // and '/', and is one subject token. Any other key is encoded, and takes two tokens.
 //
-// Release 0.22.0 knows only plain keys, and ignores records with two tokens, so it never shows an
-// encoded key. When it frees deleted keys, it declares every key obsolete that it does not list.
-// Each form therefore has its own record of freed keys.
+// Each form has its own record of freed keys. Such a record declares every key obsolete that it
+// does not list, and a stored record of plain keys may come from a sweep that saw no encoded key.
 const (
 	encodedPrefix = "b64."
 	freedPlain    = "._.freed"

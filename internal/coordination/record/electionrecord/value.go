@@ -27,7 +27,7 @@ const LateTolerance = 5 * time.Minute
 const LostJobText = "missed: NATS lost the job's record, so it is unknown whether the job ran"
 
 // everyPeriodSuffix ends the ID of a schedule whose job covers every period. Hosts of Each and of
-// EachPeriod therefore have different schedules, and one kind stands by, also in release 0.22.0.
+// EachPeriod therefore have different schedules, and one kind stands by.
 // The suffix is stored, so it must not change.
 const everyPeriodSuffix = ", every period"
 
