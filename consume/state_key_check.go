@@ -53,10 +53,10 @@ func (gs *groupSetup) checkKeysContinue(ctx context.Context, stream jetstream.St
 		return nil
 	}
 
-	purge := advice.Target{}.NATS("stream purge %s --subject %s", reader.name, consumerecord.AllStates(reader.progress))
 	return fmt.Errorf("%w: a former group %s has left states, such as that of %q, which would get other keys, because %s; "+
 		`keep the former key and partitioning, or see "States and new keys" in docs/reference/consumer-groups.md; `+
-		"to begin at zero instead, delete all states permanently: %s", ErrMismatch, gs.cfg.Group, truncate(keys[0], maxFailureBytes/4), why, purge)
+		"to begin at zero instead, delete all states permanently: %s", ErrMismatch, gs.cfg.Group, truncate(keys[0], maxFailureBytes/4), why,
+		advice.Target{}.NATS("stream purge %s --subject %s", reader.name, consumerecord.AllStates(reader.progress)))
 }
 
 // hasOutdatedNumber reports whether key is a whole subject to which the stream's transform would
