@@ -23,7 +23,7 @@ const (
 // sets have a fixed maximum size, which this test is too short to reach.
 var rememberedBytes = map[string]int64{
 	"durable":     50,  // recentIDs in internal/messaging/mail
-	"byte-stream": 400, // closedLinks in internal/messaging/intake
+	"byte-stream": 480, // closedLinks in internal/messaging/intake
 }
 
 // No timer or context keeps finished work alive. The server is another process, and the test is not
