@@ -42,13 +42,14 @@ type workerState struct {
 	outcome  atomic.Pointer[work.Outcome]
 	outcomes work.OutcomeSlab // only the worker's goroutine uses it
 
+	inPromptHandler atomic.Bool // the handler of a prompt call is running
+
 	goroutine atomic.Uint64
 	exited    atomic.Bool
-	busy      atomic.Bool // the handler is running
 	surplus   atomic.Bool // its message is surplus: see callClass
 	promised  atomic.Bool // see Message.isPromised
 
-	_ [64]byte // each worker writes busy for every message, so they must not share a cache line
+	_ [64]byte // each worker writes its state for every message, so they must not share a cache line
 }
 
 type workerKey struct{}
@@ -59,10 +60,18 @@ func workerOf(ctx context.Context) *workerState {
 	return worker
 }
 
+// isBusy reports whether the worker's handler is running.
+func (w *workerState) isBusy() bool {
+	if outcome := w.outcome.Load(); outcome != nil {
+		return !outcome.HasReturned()
+	}
+	return w.inPromptHandler.Load()
+}
+
 // finishLimit returns the context until whose end a Leave under ctx waits for the worker.
 func (w *workerState) finishLimit(ctx context.Context) context.Context {
 	outcome := w.outcome.Load()
-	if outcome == nil || !w.busy.Load() {
+	if outcome == nil || outcome.HasReturned() {
 		return w.ctx
 	}
 	if outcome.Covers(ctx) { // the handler may be waiting for that Leave, even under Held

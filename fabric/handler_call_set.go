@@ -59,7 +59,7 @@ func (s *callSet) closeAll() {
 func (s *callSet) unfinished() (count int) {
 	caller := inside.Goroutine()
 	for w := range s.finishingWorkers {
-		if w.busy.Load() && w.promised.Load() && w.goroutine.Load() != caller {
+		if w.isBusy() && w.promised.Load() && w.goroutine.Load() != caller {
 			count++
 		}
 	}
