@@ -180,7 +180,7 @@ func (s *Session) markDead(ctx context.Context, pid string, inc uint64, claim, l
 }
 
 // awaitExpiry waits until incarnation inc of pid is over, and ends it when its lease has expired. If alive
-// is not nil, awaitExpiry calls it at the first renewal and returns its error. It also returns an error if
+// is not nil, awaitExpiry calls it at each renewal until it returns an error. It also returns an error if
 // this process lacks the permission to end the incarnation, or if the bucket is lost.
 func (s *Session) awaitExpiry(ctx context.Context, pid string, inc uint64, alive func() error) error {
 	return s.Challenger(pid, inc).awaitExpiry(ctx, alive)
@@ -223,8 +223,11 @@ func (c *Challenger) awaitExpiry(ctx context.Context, alive func() error) error 
 		case <-session.Changed():
 			entries, synced := session.Take()
 			for _, e := range entries {
-				if c.See(e) && alive != nil {
-					return alive()
+				if !c.See(e) || alive == nil {
+					continue
+				}
+				if err := alive(); err != nil {
+					return err
 				}
 			}
 			if synced && c.silence.since.IsZero() {

@@ -144,7 +144,8 @@ func (s *Session) leaseOf(e kv.Entry) time.Duration {
 // that incarnation renews its session, the error is a [*HeldError].
 func (s *Session) awaitPreviousHolder(ctx context.Context, claim kv.Entry, r PIDRecord) error {
 	absent := s.cfg.Absent != nil && s.cfg.Absent()
-	s.cfg.Absent = nil // its result applies only to the first process that is found under the PID
+	silent := s.cfg.Silent
+	s.cfg.Absent, s.cfg.Silent = nil, nil // they apply only to the first process that is found under the PID
 	held := &HeldError{PID: r.PID, Host: r.Host, Since: r.Since, Process: r.OSPID()}
 	if s.cfg.SharedPID && !absent {
 		return held
@@ -167,11 +168,29 @@ func (s *Session) awaitPreviousHolder(ctx context.Context, claim kv.Entry, r PID
 		}
 	}
 	s.cfg.Logger.Log(ctx, severity, text, "pid", r.PID, "host", r.Host, "lease", lease)
-	err = s.awaitExpiry(ctx, r.PID, claim.Rev, func() error { return held })
+	err = s.awaitExpiry(ctx, r.PID, claim.Rev, refuseOnRenewal(held, lease, silent))
 	if err != nil && ctx.Err() != nil {
 		return fmt.Errorf("the process on %s that had this PID keeps it for its lease of %v: wait that long, or take another PID if this one has no mailbox: %w", r.Host, lease, err)
 	}
 	return err
+}
+
+// refuseOnRenewal returns the function that awaitExpiry calls for each renewal of the PID's holder.
+// A route or a stream's leader can hold back the last renewals of a process that then crashes, and
+// store them together after its successor has started. So a silent holder counts as alive only if
+// its renewals continue.
+func refuseOnRenewal(held *HeldError, lease time.Duration, silent func() bool) func() error {
+	var first time.Time
+	return func() error {
+		if first.IsZero() {
+			first = time.Now()
+		}
+		mayBeLate := time.Since(first) < min(renewInterval(lease)/2, time.Second)
+		if mayBeLate && silent != nil && silent() {
+			return nil
+		}
+		return held
+	}
 }
 
 // markExited ends the incarnation in claim, whose process is known to have exited, and reports whether it
