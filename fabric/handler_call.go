@@ -106,6 +106,7 @@ func (r *handlerRunner) newCall(ctx context.Context, q *handlerQueue, workers in
 		w := &c.workers[i]
 		w.call = c
 		w.ctx = context.WithValue(c.ctx, workerKey{}, w)
+		w.outcomes = work.NewOutcomeSlab(w.ctx)
 	}
 	return c
 }

@@ -3,6 +3,7 @@ package work
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -14,6 +15,7 @@ import (
 type Call struct {
 	outcome  *Outcome
 	returned chan struct{} // closed by Outcome.Of
+	held     atomic.Bool   // the function has called fabric.Held
 
 	mu          sync.Mutex // guards the fields below
 	finishCause error      // does not count if the function has chosen Held
@@ -27,15 +29,10 @@ func CallIn(ctx context.Context) *Call {
 	if o == nil {
 		return nil
 	}
-
-	// The Call is stored first, so that Outcome.Of ends it if the function returns meanwhile.
-	if o.call.Load() == nil {
-		o.call.CompareAndSwap(nil, &Call{outcome: o, returned: make(chan struct{})})
+	if call := o.runningCall(); call != nil {
+		return call
 	}
-	if o.returned.Load() {
-		return CallIn(o.Context)
-	}
-	return o.call.Load()
+	return CallIn(o.Context)
 }
 
 func (c *Call) hasReturned() bool {
@@ -55,7 +52,7 @@ func (c *Call) Err() error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.stopCause != nil || c.outcome.held.Load() {
+	if c.stopCause != nil || c.held.Load() {
 		return c.stopCause
 	}
 	return c.finishCause
