@@ -96,9 +96,10 @@ func (k *fieldKeeper) keepInList(path []string, stored, before, after jsontext.V
 	return encodeList(result)
 }
 
-// withDerivedFields returns stored, with the fields that only known has and that are not zero.
-// known is what the handler's type makes of stored. An unmarshaler has derived such fields, as from
-// a former name, and the program may delete that code once each key has had a message.
+// withDerivedFields returns stored, with the fields that only known has. known is what the
+// handler's type makes of stored. An unmarshaler may have derived such fields, as from a former
+// name, and the program may delete that code once each key has had a message. Fields that look like
+// zero count too, because {"a":{}} can be a set, and false can be the target of a pointer.
 //
 // A stored value stays even if known has another, because the type may not understand that value.
 func withDerivedFields(stored, known jsontext.Value) jsontext.Value {
@@ -112,8 +113,6 @@ func withDerivedFields(stored, known jsontext.Value) jsontext.Value {
 			storedName, isStored := all.find(name)
 			if isStored {
 				value = withDerivedFields(all.values[storedName], value)
-			} else if (unknownField{value: value}).isZero() {
-				continue
 			}
 			changed = changed || !bytes.Equal(value, all.values[storedName])
 			all.set(storedName, value)
