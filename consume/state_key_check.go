@@ -1,7 +1,6 @@
 package consume
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,16 +40,20 @@ func (gs *groupSetup) checkKeysContinue(ctx context.Context, stream jetstream.St
 	// if only 0.23.0 has stored the states.
 	canExist := func(key string) bool { return checkKey(key, gs.cfg.KeyToken, storedSubjects(stream)) == nil }
 	var why string
-	if !slices.ContainsFunc(keys, canExist) {
-		why = "no message could have their keys"
-	}
 	if hasForm {
-		why = cmp.Or(keyChange(old, gs.keyForm), why)
+		why = keyChange(old, gs.keyForm)
 	} else if slices.ContainsFunc(keys, func(key string) bool { return hasOutdatedNumber(key, stream) }) {
 		why = "their keys have the partition numbers of another transform"
 	}
 	if why == "" {
-		return nil
+		if slices.ContainsFunc(keys, canExist) {
+			return nil
+		}
+		// The whole sample may come from a retired subject, so only all keys justify a refusal.
+		if found, err := reader.findKey(ctx, canExist); found || err != nil {
+			return err
+		}
+		why = "no message could have their keys"
 	}
 
 	return fmt.Errorf("%w: a former group %s has left states, such as that of %q, which would get other keys, because %s; "+
@@ -77,17 +80,11 @@ func (r stateReader) sampleKeys(ctx context.Context) (keys []string, err error) 
 		return nil, err
 	}
 
-	errEnough := errors.New("the sample is complete")
-	err = r.scan(ctx, jetstream.ConsumerConfig{HeadersOnly: true}, func(key string, m *Message) error {
-		if m.Header.Get("Nats-Msg-Size") != "0" {
-			keys = append(keys, key)
-		}
-		if len(keys) == sampledKeys {
-			return errEnough
-		}
-		return nil
+	isFull, err := r.findKey(ctx, func(key string) bool {
+		keys = append(keys, key)
+		return len(keys) == sampledKeys
 	})
-	if !errors.Is(err, errEnough) {
+	if !isFull {
 		return keys, err
 	}
 
@@ -96,6 +93,21 @@ func (r stateReader) sampleKeys(ctx context.Context) (keys []string, err error) 
 		keys = append(keys, key)
 	}
 	return keys, nil
+}
+
+// findKey calls matches with the keys that have a state, the oldest first, until it returns true.
+func (r stateReader) findKey(ctx context.Context, matches func(key string) bool) (found bool, err error) {
+	errFound := errors.New("a key matches")
+	err = r.scan(ctx, jetstream.ConsumerConfig{HeadersOnly: true}, func(key string, m *Message) error {
+		if m.Header.Get("Nats-Msg-Size") != "0" && matches(key) {
+			return errFound
+		}
+		return nil
+	})
+	if errors.Is(err, errFound) {
+		return true, nil
+	}
+	return false, err
 }
 
 func (r stateReader) readKeyForm(ctx context.Context) (form consumerecord.KeyForm, found bool, err error) {

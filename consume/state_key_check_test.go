@@ -82,26 +82,34 @@ func TestNewGroupMayNotGiveStatesOtherKeys(t *testing.T) {
 // The oldest states are those of a subject that the stream no longer has.
 func TestNewGroupContinuesBesideStatesOfARetiredSubject(t *testing.T) {
 	natstest.Medium(t)
-	withStates(t, func(t *testing.T, d *deployment) {
-		natstest.UpdateStream(t, d.js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>", "sales.>"}})
-		p, cfg := d.process("a"), Config{Stream: "ORDERS", Group: "g", State: true}
-		start := func() *stateMember {
-			m := &stateMember{process: p, Consumer: natstest.Must(Join(t.Context(), p.node, cfg))(t)}
-			return m.run(t, countOrder)
-		}
-		former := start()
-		d.publish(sampledKeys, sampledKeys)
-		time.Sleep(2 * time.Second)
-		natstest.Must(d.js.Publish(t.Context(), "sales.ada", nil))(t)
-		former.awaitState(t, "sales.ada", total{1})
-		former.stop()
+	for name, retiredChangesLast := range map[string]bool{"the newest state is current": false, "the newest state is retired too": true} {
+		t.Run(name, func(t *testing.T) {
+			withStates(t, func(t *testing.T, d *deployment) {
+				natstest.UpdateStream(t, d.js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>", "sales.>"}})
+				p, cfg := d.process("a"), Config{Stream: "ORDERS", Group: "g", State: true}
+				start := func() *stateMember {
+					m := &stateMember{process: p, Consumer: natstest.Must(Join(t.Context(), p.node, cfg))(t)}
+					return m.run(t, countOrder)
+				}
+				former := start()
+				d.publish(sampledKeys, sampledKeys)
+				time.Sleep(2 * time.Second)
+				natstest.Must(d.js.Publish(t.Context(), "sales.ada", nil))(t)
+				former.awaitState(t, "sales.ada", total{1})
+				if retiredChangesLast {
+					d.order("late", "")
+					former.awaitState(t, "orders.late.new", total{1})
+				}
+				former.stop()
 
-		natstest.UpdateStream(t, d.js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"sales.>"}})
-		natstest.Check(t, DeleteGroup(t.Context(), p.node, Config{Group: "g"}))
-		natstest.Must(d.js.Publish(t.Context(), "sales.ada", nil))(t)
+				natstest.UpdateStream(t, d.js, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"sales.>"}})
+				natstest.Check(t, DeleteGroup(t.Context(), p.node, Config{Group: "g"}))
+				natstest.Must(d.js.Publish(t.Context(), "sales.ada", nil))(t)
 
-		start().awaitState(t, "sales.ada", total{2})
-	})
+				start().awaitState(t, "sales.ada", total{2})
+			})
+		})
+	}
 }
 
 func TestKeyThatCannotExistIsRefused(t *testing.T) {
