@@ -375,6 +375,33 @@ func TestLeaseOfACrashedMemberEndsWhileASenderLeaves(t *testing.T) {
 	}
 }
 
+// A handler keeps the drain going while the member's lease ends, which fails the link.
+func TestLongDrainReportsBroadcastsOnlyIfTheMemberRejoins(t *testing.T) {
+	natstest.Medium(t)
+	for name, row := range map[string]struct {
+		outage            time.Duration
+		arrived, reported []uint64
+	}{
+		"it rejoins":     {outage: 8 * time.Second, arrived: []uint64{1, 4}, reported: idRange(2, 3)},
+		"it has crashed": {outage: time.Hour, arrived: idRange(1, 1)},
+	} {
+		runMemberOutage(t, name, func(t *testing.T, o *memberOutage) {
+			o.joinSender(fabric.Reliable, func(c *fabric.Config) { c.FinishTimeout = time.Minute })
+			go o.sender.Handle(t.Context(), 1, func(ctx context.Context, _ *fabric.Message) ([]byte, error) {
+				time.Sleep(15 * time.Second)
+				return nil, o.sender.Broadcast(ctx, nil)
+			})
+			natstest.Check(t, o.witness.SendMsg(t.Context(), &fabric.Message{To: "sender", Mode: fabric.Acked}))
+			o.broadcastBeforeTheViewChanges(row.outage)
+
+			natstest.Check(t, o.sender.Drain(within(t, 5*time.Minute)))
+			time.Sleep(time.Second)
+
+			o.want(row.arrived, row.reported)
+		})
+	}
+}
+
 func TestLeaveReportsDirectSendsToACrashedMember(t *testing.T) {
 	natstest.Medium(t)
 	for _, mode := range []fabric.Mode{fabric.Standard, fabric.Reliable} {

@@ -123,8 +123,7 @@ func (l *Link) probeNow(now time.Time) {
 	}
 }
 
-// Fail closes the link with err, and calls Config.OnFailure for each unacknowledged message,
-// except for the broadcasts to a missing receiver that no call waits for.
+// Fail closes the link with err, and calls Config.OnFailure for each unacknowledged message.
 func (l *Link) Fail(err error) { l.fail(err, false) }
 
 // fail implements Fail. If retryOnNewLink is true, blocked senders get ErrLinkReplaced instead of err.
@@ -143,10 +142,10 @@ func (l *Link) fail(err error, retryOnNewLink bool) {
 		return // the writer gets the error from its own call, and may still call Acknowledged
 	}
 	for _, p := range l.unackedMessages() { // with mu held, so that AwaitAcked returns only after these calls
-		if l.isReceiverMissing() && !p.kind.AwaitsReply() {
-			continue
-		}
-		l.pub.cfg.OnFailure(Failure{To: l.dest.PID, Kind: p.kind, ID: p.id, Secret: p.secret, Err: err, EarlyFor: l.earlyFor[p.first]})
+		l.pub.cfg.OnFailure(Failure{
+			To: l.dest.PID, Kind: p.kind, ID: p.id, Secret: p.secret, Err: err,
+			EarlyFor: l.earlyFor[p.first], ReceiverMissing: l.isReceiverMissing(),
+		})
 	}
 	l.unacked, l.unackedLarge = nil, nil
 }

@@ -9,7 +9,8 @@ import (
 // A node that leaves does not owe its broadcasts to a member that has crashed. So from BeginLeaving
 // on, a receiver counts as missing while its link bounces and has only broadcasts unacknowledged.
 // The link keeps those broadcasts and retransmits them if the receiver returns, but they are not
-// awaited, counted or reported. The caller decides how long to wait: see Publisher.Missing.
+// awaited or counted. The caller decides how long to wait (Publisher.Missing), and whether to
+// report them if the link fails (Failure.ReceiverMissing).
 
 // BeginLeaving makes all links treat a disconnected receiver of broadcasts as missing.
 func (pub *Publisher) BeginLeaving() { pub.leaving.Store(true) }
