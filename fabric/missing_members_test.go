@@ -402,6 +402,27 @@ func TestLongDrainReportsBroadcastsOnlyIfTheMemberRejoins(t *testing.T) {
 	}
 }
 
+// The drain itself excuses the member, but a handler that asks must learn the truth.
+func TestFlushInADrainFailsForAMissingMember(t *testing.T) {
+	natstest.Medium(t)
+	runMemberOutage(t, "Reliable", func(t *testing.T, o *memberOutage) {
+		o.joinSender(fabric.Reliable)
+		flushed := make(chan error, 1)
+		go o.sender.Handle(t.Context(), 1, func(ctx context.Context, _ *fabric.Message) ([]byte, error) {
+			time.Sleep(time.Second)
+			flushed <- o.sender.Flush(ctx)
+			return nil, nil
+		})
+		natstest.Check(t, o.witness.SendMsg(t.Context(), &fabric.Message{To: "sender", Mode: fabric.Acked}))
+		o.broadcastBeforeTheViewChanges(time.Hour)
+
+		natstest.Check(t, o.sender.Drain(within(t, time.Minute)))
+		if err := natstest.Await(t, "the handler's Flush", flushed); !errors.Is(err, fabric.ErrUnreachable) {
+			t.Errorf("Flush returned %v, want ErrUnreachable", err)
+		}
+	})
+}
+
 func TestLeaveReportsDirectSendsToACrashedMember(t *testing.T) {
 	natstest.Medium(t)
 	for _, mode := range []fabric.Mode{fabric.Standard, fabric.Reliable} {
