@@ -105,7 +105,8 @@ func (k *fieldKeeper) keepInList(path []string, stored, before, after jsontext.V
 func withDerivedFields(stored, known jsontext.Value) jsontext.Value {
 	changed := false
 	switch kind := stored.Kind(); {
-	case bytes.Equal(stored, known) || kind != known.Kind():
+	case bytes.Equal(stored, known) || kind != known.Kind() || kind != '{' && kind != '[':
+	case hasFieldsOf(newDecoder(stored), newDecoder(known)): // the usual case needs no copies
 	case kind == '{':
 		all, read := parseObject(stored), parseObject(known)
 		for _, name := range read.names {
@@ -134,6 +135,58 @@ func withDerivedFields(stored, known jsontext.Value) jsontext.Value {
 		}
 	}
 	return stored
+}
+
+// hasFieldsOf reads a value from each decoder. It reports whether the stored value has all fields
+// of the known value, at every depth and in the same order. A false result leaves the decoders
+// inside the values.
+func hasFieldsOf(stored, known *jsontext.Decoder) bool {
+	kind := known.PeekKind()
+	if kind != stored.PeekKind() || kind != '{' && kind != '[' {
+		return stored.SkipValue() == nil && known.SkipValue() == nil
+	}
+
+	// The JSON is valid, so reading a bracket cannot fail.
+	_, _ = stored.ReadToken()
+	_, _ = known.ReadToken()
+	for !isAtEnd(known) {
+		if kind == '{' {
+			if name, err := known.ReadValue(); err != nil || !skipToMember(stored, name) {
+				return false
+			}
+		}
+		if isAtEnd(stored) || !hasFieldsOf(stored, known) {
+			return false
+		}
+	}
+
+	for !isAtEnd(stored) {
+		if stored.SkipValue() != nil {
+			return false
+		}
+	}
+	_, _ = stored.ReadToken()
+	_, _ = known.ReadToken()
+	return true
+}
+
+// skipToMember reads an object up to the value that has the quoted name, if such a value follows.
+func skipToMember(object *jsontext.Decoder, name jsontext.Value) (found bool) {
+	for !isAtEnd(object) {
+		if next, _ := object.ReadValue(); bytes.Equal(next, name) {
+			return true
+		}
+		if object.SkipValue() != nil {
+			break
+		}
+	}
+	return false
+}
+
+// isAtEnd reports whether the decoder's next token is a closing bracket.
+func isAtEnd(decoder *jsontext.Decoder) bool {
+	kind := decoder.PeekKind()
+	return kind == '}' || kind == ']'
 }
 
 func indexesByContent(list [][]byte) map[string][]int {
@@ -175,19 +228,25 @@ func encodeList(elements [][]byte) jsontext.Value {
 	return slices.Concat([]byte("["), bytes.Join(elements, []byte(",")), []byte("]"))
 }
 
+// newDecoder returns a decoder that accepts what package json accepts.
+func newDecoder(data jsontext.Value) *jsontext.Decoder {
+	return jsontext.NewDecoder(bytes.NewBuffer(data), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+}
+
 // splitValue returns the elements of a list, or the names and values of an object in turn.
 func splitValue(data jsontext.Value) (parts [][]byte) {
-	decoder := jsontext.NewDecoder(bytes.NewBuffer(data), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	decoder := newDecoder(data)
 	if _, err := decoder.ReadToken(); err != nil {
 		return nil
 	}
-	for {
+	for !isAtEnd(decoder) {
 		part, err := decoder.ReadValue()
-		if err != nil { // the closing bracket
-			return parts
+		if err != nil {
+			break
 		}
 		parts = append(parts, part.Clone())
 	}
+	return parts
 }
 
 // find returns the name under which o has a member, in the same letter case if possible.
