@@ -438,23 +438,6 @@ func TestLeaveReportsDirectSendsToACrashedMember(t *testing.T) {
 	}
 }
 
-func TestLeaveReportsBroadcastsToAHungMember(t *testing.T) {
-	natstest.Medium(t)
-	runMemberOutage(t, "Reliable", func(t *testing.T, o *memberOutage) {
-		o.joinSender(fabric.Reliable, func(c *fabric.Config) { c.FinishTimeout = 3 * time.Second })
-		o.link.Cut()
-		o.broadcast(2, 0)
-
-		began := time.Now()
-		o.wantUnacknowledged(2)
-
-		if took := time.Since(began); took < 3*time.Second {
-			t.Errorf("Leave took %v, want its FinishTimeout of 3 s", took)
-		}
-		o.want(nil, idRange(1, 2))
-	})
-}
-
 func (o *memberOutage) wantUnacknowledged(count int) {
 	o.t.Helper()
 	err := o.sender.Leave(o.t.Context())

@@ -163,7 +163,7 @@ func (l *Link) AwaitAcked(ctx context.Context) error { return l.awaitAcked(ctx, 
 // awaitAcked is AwaitAcked with a timeout as for awaitProgress. If only Standard messages are left,
 // it waits until Config.Timeout after the last ack of a message, or after since if that is later.
 // A busy receiver extends both limits: see turnWait. For a missing receiver, awaitAcked waits only
-// until a new probe has bounced.
+// until a new probe has bounced, and not at all for one that seems dead.
 func (l *Link) awaitAcked(ctx context.Context, timeout time.Duration, since time.Time) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -173,7 +173,7 @@ func (l *Link) awaitAcked(ctx context.Context, timeout time.Duration, since time
 	}
 
 	for last := l.win.Next() - 1; l.err == nil && l.win.Acked() < last; {
-		if l.isReceiverMissing() && l.timer.bounced {
+		if l.isReceiverMissing() && (l.timer.bounced || l.seemsDead) {
 			return nil
 		}
 		limit := timeout

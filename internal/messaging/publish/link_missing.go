@@ -10,7 +10,8 @@ import (
 // on, a receiver counts as missing while its link bounces and has only broadcasts unacknowledged.
 // The link keeps those broadcasts and retransmits them if the receiver returns, but they are not
 // awaited or counted. The caller decides how long to wait (Publisher.Missing), and whether to
-// report them if the link fails (Failure.ReceiverMissing).
+// report them if the link fails (Failure.ReceiverMissing). The caller can also declare that a
+// silent receiver is missing: see Link.MarkDead.
 
 // BeginLeaving makes all links treat a disconnected receiver of broadcasts as missing.
 func (pub *Publisher) BeginLeaving() { pub.leaving.Store(true) }
@@ -28,10 +29,57 @@ func (pub *Publisher) Missing() map[string]time.Time {
 	return missing
 }
 
+// Silent returns the PIDs of the receivers that answer no probes, and since when.
+func (pub *Publisher) Silent() map[string]time.Time {
+	silent := map[string]time.Time{}
+	for _, l := range pub.Links() {
+		if since, ok := l.silentSince(); ok {
+			silent[l.To()] = since
+		}
+	}
+	return silent
+}
+
+// GiveUpSilent calls MarkDead for the links to pid that are still silent.
+func (pub *Publisher) GiveUpSilent(pid string) {
+	for _, l := range pub.Links() {
+		if _, ok := l.silentSince(); ok && l.To() == pid {
+			l.MarkDead()
+		}
+	}
+}
+
+// silentSince returns when the first unanswered probe was sent. ok is false if there is none, or if
+// giving up the receiver would change nothing.
+func (l *Link) silentSince() (_ time.Time, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	isAwaited := !l.win.Idle() && l.hasOnlyBroadcasts() && !l.isReceiverMissing()
+	return l.timer.since, l.err == nil && l.timer.probes > 0 && isAwaited
+}
+
+// MarkDead makes a silent receiver count as if the link bounced, until its next ack. It does
+// nothing before BeginLeaving.
+func (l *Link) MarkDead() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.err != nil || !l.pub.leaving.Load() || l.timer.probes == 0 {
+		return
+	}
+
+	l.seemsDead = true
+	if l.bouncingSince.IsZero() {
+		l.bouncingSince = l.timer.since
+	}
+	l.signalProgress() // awaitAcked returns
+}
+
+// hasOnlyBroadcasts reports whether no direct message is unacknowledged. The caller holds l.mu.
+func (l *Link) hasOnlyBroadcasts() bool { return !l.IsStream() && l.lastDirectSeq <= l.win.Acked() }
+
 // isReceiverMissing implements the rule above. The caller holds l.mu.
 func (l *Link) isReceiverMissing() bool {
-	onlyBroadcasts := !l.IsStream() && l.lastDirectSeq <= l.win.Acked()
-	return l.pub.leaving.Load() && onlyBroadcasts && !l.bouncingSince.IsZero()
+	return l.pub.leaving.Load() && l.hasOnlyBroadcasts() && !l.bouncingSince.IsZero()
 }
 
 // isDirect reports whether an item belongs to a message other than a broadcast. The part that

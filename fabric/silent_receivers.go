@@ -1,0 +1,76 @@
+package fabric
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/natsfabric/natsfabric/internal/base/pause"
+	"github.com/natsfabric/natsfabric/internal/messaging/broadcast"
+	"github.com/natsfabric/natsfabric/internal/messaging/publish"
+	"github.com/natsfabric/natsfabric/internal/nats/conn"
+	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
+)
+
+// silenceCheckInterval is how often a drain looks for silent receivers.
+const silenceCheckInterval = 500 * time.Millisecond
+
+// silentReceivers lets a node that leaves give up the receivers whose hosts have died. The server
+// keeps their subscriptions for minutes, so nothing bounces, and their leases can outlast a deploy.
+//
+// A receiver behind a backlog is silent too. So a receiver is given up only after the node has
+// waited for its FinishTimeout, and only if it has renewed no lease during its silence.
+type silentReceivers struct {
+	*transportEnv
+	out        *publish.Publisher
+	broadcasts *broadcast.Sender
+}
+
+// giveUpFrom calls giveUp from the given time on, until the node closes.
+func (sr silentReceivers) giveUpFrom(start time.Time) {
+	for wait := time.Until(start); pause.For(sr.scope.Ctx, wait) == nil; wait = silenceCheckInterval {
+		sr.giveUp(sr.scope.Ctx)
+	}
+}
+
+// giveUp makes each receiver that seems dead count as missing, until it responds: see
+// missingMembers. So only its broadcasts are excused.
+func (sr silentReceivers) giveUp(ctx context.Context) {
+	silent := sr.out.Silent()
+	maps.Copy(silent, sr.broadcasts.Silent())
+	maps.DeleteFunc(silent, func(_ string, since time.Time) bool { return time.Since(since) < reconnectTimeout })
+	if len(silent) == 0 || sr.cfg.bucket == nil {
+		return
+	}
+
+	// All receivers are silent if this node is cut off.
+	ctx, cancel := context.WithTimeout(ctx, leaverProbeTimeout)
+	defer cancel()
+	if conn.Flush(ctx, sr.nc) != nil {
+		return
+	}
+
+	var checks sync.WaitGroup
+	for pid, since := range silent {
+		checks.Go(func() {
+			if !sr.mayHaveRenewed(ctx, pid, since) {
+				sr.out.GiveUpSilent(pid)
+				sr.broadcasts.GiveUpSilent(pid)
+			}
+		})
+	}
+	checks.Wait()
+}
+
+// mayHaveRenewed reports whether pid has renewed its lease since the given time, or a read fails.
+func (sr silentReceivers) mayHaveRenewed(ctx context.Context, pid string, since time.Time) bool {
+	silence := time.Since(since) // first, so that slow reads cannot move an older renewal into it
+	serverTime, clockErr := sr.cfg.bucket.Clock(ctx)
+	session, readErr := sr.cfg.bucket.Get(ctx, bucketkey.Session(pid))
+	if cmp.Or(clockErr, readErr) != nil {
+		return true
+	}
+	return session.Value != nil && serverTime.Sub(session.Stored) < silence
+}
