@@ -36,7 +36,8 @@ func (sr silentReceivers) giveUpFrom(start time.Time) {
 }
 
 // giveUp makes each receiver that seems dead count as missing, until it responds: see
-// missingMembers. So only its broadcasts are excused.
+// missingMembers. So only its broadcasts are excused. The Standard sends to a guest that seems dead
+// are reported.
 func (sr silentReceivers) giveUp(ctx context.Context) {
 	silent := sr.out.Silent()
 	maps.Copy(silent, sr.broadcasts.Silent())

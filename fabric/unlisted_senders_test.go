@@ -1,6 +1,10 @@
 package fabric_test
 
 import (
+	"context"
+	"log/slog"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -137,3 +141,78 @@ func TestReliableSendWaitsForTheLeaseOfAGuest(t *testing.T) {
 }
 
 func withLongLease(c *fabric.Config) { c.Lease = time.Minute }
+
+// A job can exit without Leave just after its answer, while it still delays the confirmation.
+func TestCrashedGuestFailsNoLeavingSender(t *testing.T) {
+	natstest.Medium(t)
+	for name, row := range map[string]struct {
+		crash      func(*natstest.Link)
+		sinceCrash time.Duration
+	}{
+		"it has just exited": {crash: (*natstest.Link).Sever},
+		"it exited long ago": {crash: (*natstest.Link).Sever, sinceCrash: 30 * time.Second},
+		"its host has died":  {crash: (*natstest.Link).Cut},
+	} {
+		for call, end := range waysToLeave {
+			t.Run(name+", "+call, func(t *testing.T) {
+				onOneServerAndOnThree(t, func(t *testing.T, join joinFunc) {
+					var warnings atomic.Int64
+					a, _ := join("a", func(c *fabric.Config) {
+						c.Logger = natstest.OnLog(func(r slog.Record) {
+							if r.Level == slog.LevelWarn && strings.HasPrefix(r.Message, "a message was not delivered") {
+								warnings.Add(1)
+							}
+						})
+					})
+					guest, link := joinGuestThatHasSpoken(t, join, a, func(c *fabric.Config) { c.Lease = 15 * time.Second })
+					sendPattern(t, a, "s")
+					mustFlush(t, t.Context(), a)
+					natstest.Must(guest.Receive(within(t, time.Second)))(t)
+					mustSend(t, t.Context(), a, "b", nil)
+					natstest.Must(guest.Receive(within(t, time.Second)))(t)
+
+					row.crash(link)
+					defer link.Heal()
+					time.Sleep(row.sinceCrash)
+					natstest.Check(t, end(a, within(t, 8*time.Second)))
+
+					if got := warnings.Load(); got != 1 {
+						t.Errorf("got %d warnings of the unconfirmed message, want 1", got)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestLossesAtACrashedGuestThatStillFailACall(t *testing.T) {
+	natstest.Medium(t)
+	for name, row := range map[string]struct {
+		mode    fabric.Mode
+		hasLink bool
+		call    func(*fabric.Node, context.Context) error
+	}{
+		"Flush reports a Standard send":     {mode: fabric.Standard, hasLink: true, call: (*fabric.Node).Flush},
+		"Drain reports a bounced send":      {mode: fabric.Standard, hasLink: true, call: (*fabric.Node).Drain},
+		"Drain reports the first send, too": {mode: fabric.Standard, call: (*fabric.Node).Drain},
+		"Leave counts a Reliable send":      {mode: fabric.Reliable, hasLink: true, call: (*fabric.Node).Leave},
+	} {
+		natstest.RunBubble(t, name, func(t *testing.T, s *natstest.Server) {
+			a := join(t, s, "a")
+			_, link := joinGuestThatHasSpoken(t, joinerFor(t, s), a, withLongLease)
+			if row.hasLink {
+				sendPattern(t, a, "s")
+				mustFlush(t, t.Context(), a)
+			}
+
+			link.Sever()
+			defer link.Heal()
+			time.Sleep(10 * time.Millisecond)
+			mustSendMsg(t, t.Context(), a, &fabric.Message{To: "b", Mode: row.mode})
+
+			if err := row.call(a, within(t, time.Minute)); err == nil {
+				t.Error("got nil, want an error")
+			}
+		})
+	}
+}

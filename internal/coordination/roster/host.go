@@ -50,6 +50,6 @@ type Host struct {
 	// FinishSends is for a member that no longer reads its inbox, and is about to leave. It waits
 	// for the acknowledgements of its messages and for members that lack a broadcast, as Leave
 	// does, until ctx or the lease ends. It passes the unacknowledged messages to OnUndeliverable,
-	// and returns how many were undeliverable during the call.
+	// and returns how many were undeliverable during the call, except for Standard sends to guests.
 	FinishSends func(ctx context.Context) (undelivered int)
 }

@@ -145,6 +145,7 @@ func (l *Link) fail(err error, retryOnNewLink bool) {
 		l.pub.cfg.OnFailure(Failure{
 			To: l.dest.PID, Kind: p.kind, ID: p.id, Secret: p.secret, Err: err,
 			EarlyFor: l.earlyFor[p.first], ReceiverMissing: l.isReceiverMissing(),
+			ToGuest: l.hasOnlyStandardToGuest(), Bounced: l.standard.lostMessage,
 		})
 	}
 	l.unacked, l.unackedLarge = nil, nil

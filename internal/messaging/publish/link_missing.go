@@ -1,8 +1,10 @@
 package publish
 
 import (
+	"fmt"
 	"time"
 
+	"github.com/natsfabric/natsfabric/internal/errdefs"
 	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
@@ -12,6 +14,8 @@ import (
 // awaited or counted. The caller decides how long to wait (Publisher.Missing), and whether to
 // report them if the link fails (Failure.ReceiverMissing). The caller can also declare that a
 // silent receiver is missing: see Link.MarkDead.
+
+var errSilentGuest = fmt.Errorf("%w: %w", errdefs.ErrUnknownOutcome, errdefs.ErrUnreachable)
 
 // BeginLeaving makes all links treat a disconnected receiver of broadcasts as missing.
 func (pub *Publisher) BeginLeaving() { pub.leaving.Store(true) }
@@ -40,22 +44,29 @@ func (pub *Publisher) Silent() map[string]time.Time {
 	return silent
 }
 
-// GiveUpSilent calls MarkDead for the links to pid that are still silent.
+// GiveUpSilent calls MarkDead for the links to pid that are still silent. A link to a guest fails
+// instead, because it has direct messages.
 func (pub *Publisher) GiveUpSilent(pid string) {
 	for _, l := range pub.Links() {
-		if _, ok := l.silentSince(); ok && l.To() == pid {
+		_, isSilent := l.silentSince()
+		switch {
+		case !isSilent || l.To() != pid:
+		case l.standard.toGuest: // it no longer changes, because the link has started
+			l.Fail(errSilentGuest)
+		default:
 			l.MarkDead()
 		}
 	}
 }
 
 // silentSince returns when the first unanswered probe was sent. ok is false if there is none, or if
-// giving up the receiver would change nothing.
+// the link has messages that must be awaited even from a receiver that seems dead.
 func (l *Link) silentSince() (_ time.Time, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	isAwaited := !l.win.Idle() && l.hasOnlyBroadcasts() && !l.isReceiverMissing()
-	return l.timer.since, l.err == nil && l.timer.probes > 0 && isAwaited
+	awaitsBroadcasts := !l.win.Idle() && l.hasOnlyBroadcasts() && !l.isReceiverMissing()
+	mayGiveUp := awaitsBroadcasts || l.hasOnlyStandardToGuest()
+	return l.timer.since, l.err == nil && l.timer.probes > 0 && mayGiveUp
 }
 
 // MarkDead makes a silent receiver count as if the link bounced, until its next ack. It does
