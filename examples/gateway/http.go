@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"regexp"
-	"strconv"
 	"time"
 )
 
@@ -45,9 +44,9 @@ func withUser(handle func(w http.ResponseWriter, r *http.Request, user string)) 
 // client or the replica closes. Without that header, it begins with the next message.
 func (g *gateway) getEvents(w http.ResponseWriter, r *http.Request, user string) {
 	position := max(g.history.lastID(), g.lastIDAtStart)
+	created, resumeAt := g.streamCreated, position
 	if header := r.Header.Get("Last-Event-ID"); header != "" {
-		var err error
-		if position, err = strconv.ParseUint(header, 10, 64); err != nil {
+		if _, err := fmt.Sscanf(header, "%d-%d", &created, &resumeAt); err != nil {
 			http.Error(w, "Last-Event-ID must be the id of an event", http.StatusBadRequest)
 			return
 		}
@@ -61,6 +60,11 @@ func (g *gateway) getEvents(w http.ResponseWriter, r *http.Request, user string)
 		_ = response.SetWriteDeadline(time.Now().Add(clientTimeout))
 		fmt.Fprintf(w, format, args...) // Flush reports an error
 	}
+	if created == g.streamCreated {
+		position = resumeAt
+	} else {
+		send("event: missed\ndata: the stream of messages has been replaced\n\n")
+	}
 	for {
 		events, missed := g.history.after(position)
 		if missed {
@@ -69,13 +73,13 @@ func (g *gateway) getEvents(w http.ResponseWriter, r *http.Request, user string)
 		for _, e := range events {
 			if e.user == user || e.user == "" {
 				data, _ := json.Marshal(e.text) // cannot fail
-				send("id: %d\ndata: %s\n\n", e.id, data)
+				send("id: %d-%d\ndata: %s\n\n", g.streamCreated, e.id, data)
 			}
 			position = e.id
 		}
 
 		// With an ID without data, even a client that has had no message resumes from here.
-		send("id: %d\n\n", position)
+		send("id: %d-%d\n\n", g.streamCreated, position)
 		if response.Flush() != nil {
 			return
 		}

@@ -7,14 +7,15 @@
 //	curl -d hello localhost:8082/users/ada                   # to ada
 //	curl -d 'good night' localhost:8082/users                # to everyone
 //	curl localhost:8082/users                                # who is online
-//	curl -N -H 'Last-Event-ID: 1' localhost:8082/users/ada   # what ada got after hello
+//	curl -N -H "Last-Event-ID: $id" localhost:8082/users/ada # what ada got after the event $id
 //
 // A client that reconnects needs the messages of its absence, which neither a topic nor a broadcast
-// keeps. So messages go to a JetStream stream, which every replica reads. An event's ID is the
-// message's sequence number, so a client can resume on any replica with the header Last-Event-ID,
-// as a browser's EventSource does. A client that has been away for more than 10,000 messages gets
-// the event "missed". Don't delete the stream while there are clients, because the IDs would start
-// over. A poster that retries must repeat its header Idempotency-Key.
+// keeps. So messages go to a JetStream stream, which every replica reads. An event's ID names the
+// stream's creation and the message's sequence number, so a client can resume on any replica with
+// the header Last-Event-ID, as a browser's EventSource does. A client that has been away for more
+// than 10,000 messages gets the event "missed". So do all clients if the stream is replaced, after
+// which the replicas exit, and must be restarted. A poster that retries must repeat its header
+// Idempotency-Key.
 //
 // No replica keeps a list of the others' users, because one lost update would leave it wrong.
 // Instead, all replicas are asked whenever somebody wants to know who is online.
@@ -66,6 +67,7 @@ type gateway struct {
 	js      jetstream.JetStream
 	closing <-chan struct{} // closed when the replica shuts down
 
+	streamCreated int64 // in Unix nanoseconds; the first part of each event's ID
 	history       history
 	lastIDAtStart uint64 // new clients begin after this ID, even while the history is being loaded
 	clients       clientSet
@@ -96,6 +98,7 @@ func run(ctx context.Context, cfg fabric.Config, listener net.Listener) error {
 	defer fail(nil)
 	g := &gateway{
 		node: node, js: js, closing: ctx.Done(),
+		streamCreated: stream.CachedInfo().Created.UnixNano(),
 		lastIDAtStart: stream.CachedInfo().State.LastSeq,
 		clients:       clientSet{byUser: map[string][]chan struct{}{}},
 	}
@@ -103,6 +106,7 @@ func run(ctx context.Context, cfg fabric.Config, listener net.Listener) error {
 	// The other replicas ask this one for as long as it is a member, so only Leave ends Handle.
 	go func() { fail(node.Handle(context.WithoutCancel(ctx), 1, g.replyWithUsers)) }()
 	parts.Go(func() { fail(g.followStream(ctx)) })
+	parts.Go(func() { fail(g.watchStream(ctx)) })
 	parts.Go(func() { fail(server.Serve(listener)) })
 	<-ctx.Done()
 

@@ -1,12 +1,16 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/fabric/fabrictest"
@@ -114,6 +118,66 @@ func TestClientLearnsOfMessagesThatAreNoLongerStored(t *testing.T) {
 			t.Errorf("ada got %q, want %q", got, want)
 		}
 	})
+}
+
+// The new stream has more messages than the old one had, so no position in it looks wrong.
+func TestClientLearnsThatTheStreamWasReplaced(t *testing.T) {
+	fabrictest.FakeTime(t, func(t *testing.T) {
+		c := newChat(t)
+		ada := c.connect("ada", 0)
+		time.Sleep(time.Second)
+		c.post("/users", "old")
+		time.Sleep(time.Second)
+
+		for _, pid := range replicaPIDs {
+			c.stop(pid)
+		}
+		replaceStream(t, c.fabric.JetStream())
+		c.start("a")
+		time.Sleep(away)
+		c.post("/users", "new")
+		time.Sleep(away)
+
+		if got, want := ada.received(), []string{"old", "event: missed", "new"}; !slices.Equal(got, want) {
+			t.Errorf("ada got %q, want %q", got, want)
+		}
+	})
+}
+
+func TestReplicaExitsIfTheStreamIsReplaced(t *testing.T) {
+	fabrictest.FakeTime(t, func(t *testing.T) {
+		f := fabrictest.New(t)
+		js := f.JetStream()
+		stream, err := openStream(t.Context(), js)
+		if err != nil {
+			t.Fatal(err)
+		}
+		g := &gateway{js: js, streamCreated: stream.CachedInfo().Created.UnixNano()}
+		time.Sleep(time.Second)
+		replaceStream(t, js)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := g.watchStream(ctx); !errors.Is(err, errStreamReplaced) {
+			t.Errorf("watchStream = %v, want errStreamReplaced", err)
+		}
+	})
+}
+
+// replaceStream deletes the stream, and creates a new one with two messages.
+func replaceStream(t *testing.T, js jetstream.JetStream) {
+	t.Helper()
+	if err := js.DeleteStream(t.Context(), streamName); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := openStream(t.Context(), js); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		if _, err := js.Publish(t.Context(), toEveryone, []byte("meanwhile")); err != nil {
+			t.Fatal(err)
+		}
+	}
 }
 
 func TestHistoryKeepsTheLatestEvents(t *testing.T) {

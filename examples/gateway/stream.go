@@ -62,6 +62,25 @@ func (g *gateway) followStream(ctx context.Context) error {
 	}
 }
 
+var errStreamReplaced = errors.New("the stream " + streamName + " has been replaced: start this replica again")
+
+// watchStream returns when ctx ends, or when the stream is another one than at the start. The
+// sequence numbers of a new stream start over, so the history would skip its first messages.
+func (g *gateway) watchStream(ctx context.Context) error {
+	for {
+		select {
+		case <-time.After(5 * time.Second):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+
+		stream, err := g.js.Stream(ctx, streamName) // followStream logs an outage
+		if err == nil && stream.CachedInfo().Created.UnixNano() != g.streamCreated {
+			return errStreamReplaced
+		}
+	}
+}
+
 // readStream continues the history until the first error.
 func (g *gateway) readStream(ctx context.Context) error {
 	consumer, err := g.js.OrderedConsumer(ctx, streamName, jetstream.OrderedConsumerConfig{
