@@ -54,6 +54,8 @@ func TestCronCoversEveryPeriod(t *testing.T) {
 	shop(exit.OK, "job reset invoices --from 2021-01-01 --dry-run").
 		stdout("the first period would be 2021-01-01 00:00:00 CET to 2022-01-01 00:00:00 CET", "1 period would run")
 	shop(exit.OK, "status").stdout("covered to")
+	newYear := time.Date(2021, 12, 31, 23, 0, 0, 0, time.UTC).Local().Format(time.Stamp) // as job show prints several bounds
+	expect(t, exit.Usage, "job", "reset", "invoices", "-k", "shop", "-s", s.URL(), "--from", newYear).stderr("write the year too")
 
 	shop(exit.OK, "job pause invoices")
 	shop(exit.OK, "job cancel invoices").stderr("is left out", "job reset invoices --from 2021-12-31T23:00:00Z")
@@ -96,4 +98,10 @@ func TestJobResetOfAProgramsSchedule(t *testing.T) {
 	shop(exit.Failed, "job reset interval --from now --yes").stderr("it is running", "job pause interval")
 	shop(exit.OK, "job pause interval").stderr("leave out its period")
 	shop(exit.NotFound, "job reset onw --from now").stderr("no job")
+
+	// A time can be copied from the column FROM.
+	shop(exit.OK, "job reset own --from 30d --yes")
+	untilPrinted(t, "running", "job", "show", "own", "-k", "shop", "-s", s.URL())
+	shown := regexp.MustCompile(`(?m)^\w{3} [ \d]\d [\d:]{8}`).FindString(shop(exit.OK, "job show own").out)
+	expect(t, exit.OK, "job", "reset", "own", "-k", "shop", "-s", s.URL(), "--dry-run", "--from", shown).stdout("would reset")
 }

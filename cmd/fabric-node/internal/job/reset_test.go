@@ -2,10 +2,12 @@ package job
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/natsfabric/natsfabric/cmd/fabric-node/internal/cli"
+	"github.com/natsfabric/natsfabric/election"
 	"github.com/natsfabric/natsfabric/internal/natstest"
 	"github.com/natsfabric/natsfabric/status"
 )
@@ -43,6 +45,23 @@ func TestResetGuessesNoZone(t *testing.T) {
 		job := &status.Job{Schedule: schedule}
 		if got, err := date.Resolve(time.Now(), zoneOf(job, storedSchedule(job))); !errors.Is(err, cli.ErrNoZone) {
 			t.Errorf("for the schedule %q, a date gives %v, %v, want ErrNoZone", schedule, got, err)
+		}
+	}
+}
+
+func TestBoundsShownAs(t *testing.T) {
+	day := func(year, day int) time.Time { return time.Date(year, time.March, day, 0, 0, 0, 0, time.Local) }
+	runs := []election.Run{
+		{From: day(2025, 1), Due: day(2025, 2)},
+		{From: day(2025, 2), Due: day(2026, 1)},
+	}
+	for text, want := range map[string][]time.Time{
+		"Mar  2 00:00:00": {day(2025, 2)},
+		"Mar  1 00:00:00": {day(2025, 1), day(2026, 1)},
+		"Mar  3 00:00:00": nil,
+	} {
+		if got := boundsShownAs(runs, text); !slices.EqualFunc(got, want, time.Time.Equal) {
+			t.Errorf("boundsShownAs(%q) = %v, want %v", text, got, want)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package consumer
+package cli
 
 import (
 	"testing"
@@ -8,7 +8,7 @@ import (
 	"github.com/natsfabric/natsfabric/consume"
 )
 
-func TestParseFrom(t *testing.T) {
+func TestParseStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for text, want := range map[string]consume.Start{
 			"7":     {Sequence: 7},
@@ -19,13 +19,13 @@ func TestParseFrom(t *testing.T) {
 
 			"1999-12-24 18:00": {At: time.Date(1999, 12, 24, 18, 0, 0, 0, time.Local)},
 		} {
-			if got, err := parseFrom(text); got != want || err != nil {
-				t.Errorf("parseFrom(%q) = %+v, %v, want %+v", text, got, err, want)
+			if got, err := ParseStart("--from", text); got != want || err != nil {
+				t.Errorf("ParseStart(%q) = %+v, %v, want %+v", text, got, err, want)
 			}
 		}
 		for _, text := range []string{"0d", "-7d", "d", "1:30", "1999-12-24 18:00:00 XQT"} {
-			if got, err := parseFrom(text); err == nil {
-				t.Errorf("parseFrom(%q) = %+v, want an error", text, got)
+			if got, err := ParseStart("--from", text); err == nil {
+				t.Errorf("ParseStart(%q) = %+v, want an error", text, got)
 			}
 		}
 	})
