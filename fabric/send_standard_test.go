@@ -433,8 +433,8 @@ func TestFlushAndLeaveWaitFiveSecondsForSilentMembers(t *testing.T) {
 				t.Errorf("took %v, want 5 s", took)
 			}
 		}
-		if got := slices.Sorted(slices.Values(reports.list())); !slices.Equal(got, []uint64{1, 2}) {
-			t.Errorf("got reports of %v, want only the direct messages, because both members seem dead", got)
+		if got := slices.Sorted(slices.Values(reports.list())); !slices.Equal(got, []uint64{1, 2, 3, 3}) {
+			t.Errorf("got reports of %v, want one for each message and member", got)
 		}
 	})
 }

@@ -8,20 +8,26 @@ import (
 	"time"
 
 	"github.com/natsfabric/natsfabric/internal/base/pause"
+	"github.com/natsfabric/natsfabric/internal/coordination/lease"
 	"github.com/natsfabric/natsfabric/internal/messaging/broadcast"
 	"github.com/natsfabric/natsfabric/internal/messaging/publish"
 	"github.com/natsfabric/natsfabric/internal/nats/conn"
 	"github.com/natsfabric/natsfabric/internal/protocol/bucketkey"
 )
 
-// silenceCheckInterval is how often a drain looks for silent receivers.
-const silenceCheckInterval = 500 * time.Millisecond
+const (
+	// silenceCheckInterval is how often a drain looks for silent receivers.
+	silenceCheckInterval = 500 * time.Millisecond
+	// renewalSlack is how long a renewal that is due may take to reach the bucket.
+	renewalSlack = 500 * time.Millisecond
+)
 
 // silentReceivers lets a node that leaves give up the receivers whose hosts have died. The server
 // keeps their subscriptions for minutes, so nothing bounces, and their leases can outlast a deploy.
 //
 // A receiver behind a backlog is silent too. So a receiver is given up only after the node has
-// waited for its FinishTimeout, and only if it has renewed no lease during its silence.
+// waited for its FinishTimeout, and only if it has renewed no lease during its silence,
+// although a renewal is overdue.
 type silentReceivers struct {
 	*transportEnv
 	out        *publish.Publisher
@@ -56,7 +62,7 @@ func (sr silentReceivers) giveUp(ctx context.Context) {
 	var checks sync.WaitGroup
 	for pid, since := range silent {
 		checks.Go(func() {
-			if !sr.mayHaveRenewed(ctx, pid, since) {
+			if !sr.mayBeAlive(ctx, pid, since) {
 				sr.out.GiveUpSilent(pid)
 				sr.broadcasts.GiveUpSilent(pid)
 			}
@@ -65,13 +71,22 @@ func (sr silentReceivers) giveUp(ctx context.Context) {
 	checks.Wait()
 }
 
-// mayHaveRenewed reports whether pid has renewed its lease since the given time, or a read fails.
-func (sr silentReceivers) mayHaveRenewed(ctx context.Context, pid string, since time.Time) bool {
+// mayBeAlive reports whether pid has renewed its lease since the given time, its next renewal is
+// not overdue, or a read fails.
+func (sr silentReceivers) mayBeAlive(ctx context.Context, pid string, since time.Time) bool {
 	silence := time.Since(since) // first, so that slow reads cannot move an older renewal into it
 	serverTime, clockErr := sr.cfg.bucket.Clock(ctx)
 	session, readErr := sr.cfg.bucket.Get(ctx, bucketkey.Session(pid))
 	if cmp.Or(clockErr, readErr) != nil {
 		return true
 	}
-	return session.Value != nil && serverTime.Sub(session.Stored) < silence
+	if session.Value == nil {
+		return false
+	}
+
+	record, err := lease.ParseSession(session)
+	if err != nil || serverTime.Sub(session.Stored) < silence {
+		return true
+	}
+	return serverTime.Sub(lease.RenewalDue(session.Stored, record.Lease())) < renewalSlack
 }

@@ -21,7 +21,7 @@ func TestDeadHostFailsNoLeavingBroadcaster(t *testing.T) {
 	}{
 		"Standard":                   {mode: fabric.Standard, lease: 15 * time.Second, timeout: time.Minute, limit: 6 * time.Second},
 		"Reliable":                   {mode: fabric.Reliable, lease: 15 * time.Second, timeout: time.Minute, limit: 6 * time.Second},
-		"a short deadline":           {mode: fabric.Standard, lease: 15 * time.Second, timeout: 6 * time.Second, limit: 4 * time.Second},
+		"a short deadline":           {mode: fabric.Standard, lease: 5 * time.Second, timeout: 6 * time.Second, limit: 4 * time.Second},
 		"its lease ends in the wait": {mode: fabric.Reliable, lease: 3 * time.Second, timeout: time.Minute, limit: 6 * time.Second},
 	} {
 		for call, end := range waysToLeave {
@@ -92,4 +92,33 @@ func TestLeaveReportsADirectSendToADeadHost(t *testing.T) {
 		o.wantUnacknowledged(1)
 		o.want(nil, idRange(1, 1))
 	})
+}
+
+// A member with a long lease renews rarely, so a few seconds without a renewal prove nothing.
+func TestLeavingSenderKeepsASilentMemberWhoseRenewalIsNotDue(t *testing.T) {
+	natstest.Medium(t)
+	for call, end := range waysToLeave {
+		for _, mode := range []fabric.Mode{fabric.Standard, fabric.Reliable} {
+			natstest.RunBubble(t, call+", "+mode.String(), func(t *testing.T, s *natstest.Server) {
+				a := join(t, s, "a", withLongLease, func(c *fabric.Config) { c.Mode = mode })
+				b, link := joinerFor(t, s)("b", withLongLease, func(c *fabric.Config) {
+					c.NATS = append(c.NATS, nats.PingInterval(time.Minute))
+					c.Control = s.Link().Options()
+				})
+				handled := logHandled(t, b)
+				time.Sleep(5 * time.Second)
+
+				link.Cut()
+				defer link.Heal()
+				defer time.AfterFunc(7*time.Second, link.Heal).Stop()
+				natstest.Check(t, a.Broadcast(t.Context(), nil))
+				err := end(a, within(t, time.Minute))
+				time.Sleep(time.Millisecond)
+
+				if err == nil && len(handled.list()) == 0 {
+					t.Errorf("%s returned nil, although a healthy member lacks the broadcast", call)
+				}
+			})
+		}
+	}
 }
