@@ -14,9 +14,10 @@ import (
 var (
 	// ErrConfig means that a field of a Config is invalid. See [ConfigError].
 	ErrConfig = errors.New("consume: bad configuration")
-	// ErrMismatch means that the group consumes another stream or has another KeyToken, that another group
-	// uses its Output.Progress, that the settings of its stream no longer fit it, that its stored
-	// states would get other keys, or that it is a balance group that does not belong to this package.
+	// ErrMismatch means that the group consumes another stream or has another KeyToken, that
+	// another group uses its Output.Progress, that the settings of its stream no longer fit it,
+	// that its stored states would get other keys, or that it is a balance group that does not
+	// belong to this package.
 	ErrMismatch = errors.New("consume: the group consumes something else")
 	// ErrNoStream means that a stream does not exist.
 	ErrNoStream = errors.New("consume: no such stream")

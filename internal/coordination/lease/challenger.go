@@ -179,9 +179,10 @@ func (s *Session) markDead(ctx context.Context, pid string, inc uint64, claim, l
 	return err
 }
 
-// awaitExpiry waits until incarnation inc of pid is over, and ends it when its lease has expired. If alive
-// is not nil, awaitExpiry calls it at each renewal until it returns an error. It also returns an error if
-// this process lacks the permission to end the incarnation, or if the bucket is lost.
+// awaitExpiry waits until incarnation inc of pid is over, and ends it when its lease has expired.
+// If alive is not nil, awaitExpiry calls alive at each renewal, and returns its first error.
+// awaitExpiry also returns an error if this process lacks the permission to end the incarnation, or
+// if the bucket is lost.
 func (s *Session) awaitExpiry(ctx context.Context, pid string, inc uint64, alive func() error) error {
 	return s.Challenger(pid, inc).awaitExpiry(ctx, alive)
 }
