@@ -43,6 +43,7 @@ func runGatewayOnThreeServers(t *testing.T, e example) {
 	defer stopTraffic()
 	clients := make([]gatewayClient, len(addrs))
 	for i := range clients {
+		clients[i].read(ctx, addrs[i]) // gets an ID from before the first message
 		traffic.Go(func() { clients[i].listen(ctx, addrs, i) })
 	}
 	traffic.Go(func() { postNumbers(ctx, addrs) })
@@ -109,7 +110,6 @@ type gatewayClient struct {
 
 // listen moves to the next replica whenever its connection ends, and at the latest after a second.
 func (c *gatewayClient) listen(ctx context.Context, addrs []string, first int) {
-	c.lastID = "0"
 	for i := first; pause.For(ctx, 200*time.Millisecond) == nil; i++ {
 		c.read(ctx, addrs[i%len(addrs)])
 	}
