@@ -11,7 +11,8 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
 
-// The server keeps the subscriptions of a host that has died, so nothing bounces.
+// The server keeps the subscriptions of a host that has died, so nothing bounces. With a lease
+// above 12 s, the result would depend on when the host has last renewed it.
 func TestDeadHostFailsNoLeavingBroadcaster(t *testing.T) {
 	natstest.Medium(t)
 	for name, row := range map[string]struct {
@@ -19,8 +20,8 @@ func TestDeadHostFailsNoLeavingBroadcaster(t *testing.T) {
 		lease, timeout time.Duration
 		limit          time.Duration
 	}{
-		"Standard":                   {mode: fabric.Standard, lease: 15 * time.Second, timeout: time.Minute, limit: 6 * time.Second},
-		"Reliable":                   {mode: fabric.Reliable, lease: 15 * time.Second, timeout: time.Minute, limit: 6 * time.Second},
+		"Standard":                   {mode: fabric.Standard, lease: 10 * time.Second, timeout: time.Minute, limit: 6 * time.Second},
+		"Reliable":                   {mode: fabric.Reliable, lease: 10 * time.Second, timeout: time.Minute, limit: 6 * time.Second},
 		"a short deadline":           {mode: fabric.Standard, lease: 5 * time.Second, timeout: 6 * time.Second, limit: 4 * time.Second},
 		"its lease ends in the wait": {mode: fabric.Reliable, lease: 3 * time.Second, timeout: time.Minute, limit: 6 * time.Second},
 	} {
