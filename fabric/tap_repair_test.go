@@ -20,6 +20,9 @@ func TestTapNamesRepairs(t *testing.T) {
 		{wire.KindProbe, wire.TypeCopy, "broadcast copy"},
 		{wire.KindProbe, wire.StandardProbeType(nonce), "link probe"},
 		{wire.KindState, wire.TypePosition, "broadcast position"},
+		{wire.KindState, wire.TypeWelcome, "broadcast welcome"},
+		{wire.KindState, wire.TypeReceipt, "broadcast receipt"},
+		{wire.KindState, wire.TypeGoodbye, "broadcast goodbye"},
 	} {
 		tag := wire.Tag{Kind: row.kind, Type: row.typ, ID: wire.RepairID, Nonce: nonce, Secret: wire.RepairSecret, Seq: 1}
 		m := &nats.Msg{Subject: s.Peer("b"), Reply: string(tag.Append([]byte(s.Reply("a", "b"))))}

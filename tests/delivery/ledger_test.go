@@ -26,7 +26,8 @@ type ledger struct {
 	joined  map[*process]time.Time
 	left    map[*process]time.Time // when an orderly Leave has returned
 	lapses  map[*process][]lapse
-	givenUp map[report]bool // the sender has left, and has logged that the member was disconnected
+	givenUp map[report]bool        // the sender has left, and has logged that the member was disconnected
+	alarmed map[*process]time.Time // the last event MissedBroadcasts
 }
 
 // A lapse is a time without a lease. Its end is zero while it lasts.
@@ -59,6 +60,7 @@ func newLedger() *ledger {
 	return &ledger{
 		listed: map[pair]bool{}, handled: map[*process][]uint64{}, reports: map[report]int{},
 		joined: map[*process]time.Time{}, left: map[*process]time.Time{}, lapses: map[*process][]lapse{}, givenUp: map[report]bool{},
+		alarmed: map[*process]time.Time{},
 	}
 }
 
@@ -92,6 +94,12 @@ func (l *ledger) giveUp(from *process, to fabric.PID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.givenUp[report{from: from, to: to}] = true
+}
+
+func (l *ledger) alarm(p *process) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.alarmed[p] = time.Now()
 }
 
 func (l *ledger) loseLease(p *process) {
@@ -226,6 +234,17 @@ func (l *ledger) mayEndInSilence(m *message, p *process) bool {
 	return m.to == fabric.Everyone && (logged || l.lacksLease(p, m.at, left))
 }
 
+// startTime is how long after its Join a member may lose a broadcast without an event.
+const startTime = 1500 * time.Millisecond
+
+// mustAlarm reports whether p must get MissedBroadcasts if m neither arrives nor is reported.
+func (l *ledger) mustAlarm(m *message, p *process) bool {
+	if m.to != fabric.Everyone || !p.isMember || m.at.Sub(l.joined[p]) < startTime {
+		return false
+	}
+	return slices.Contains(l.alive, m.from) || slices.Contains(members, m.from.node.PID())
+}
+
 // lacksLease reports whether p had no lease at some time from begin to end.
 func (l *ledger) lacksLease(p *process, begin, end time.Time) bool {
 	return slices.ContainsFunc(l.lapses[p], func(lapse lapse) bool {
@@ -260,7 +279,11 @@ func (l *ledger) checkLosses(arrived map[arrival]bool, fail func(string, uint64,
 			if m.refused && slices.Contains(l.alive, p) {
 				fail("was refused although the program was taking messages", id, p)
 			}
-			if m.failed || !l.isOwed(m, p) || !slices.Contains(l.alive, p) || l.mayEndInSilence(m, p) {
+			if m.failed || !slices.Contains(l.alive, p) {
+				continue
+			}
+			mustArrive := l.isOwed(m, p) && !l.mayEndInSilence(m, p)
+			if !mustArrive && (!l.mustAlarm(m, p) || l.alarmed[p].After(m.at)) {
 				continue
 			}
 			owed++

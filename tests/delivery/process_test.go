@@ -80,7 +80,7 @@ func (r *run) join(ctx context.Context, cfg fabric.Config) (*process, error) {
 
 	if !cfg.Passive {
 		p.handling.Go(func() { p.handle(r.t.Context(), cfg.PID == r.busy) })
-		p.handling.Go(func() { p.watchLease(r.t.Context()) })
+		p.handling.Go(func() { p.watchEvents(r.t.Context()) })
 	}
 	for i := range uint64(producersInAProcess) {
 		from := &producer{process: p, dice: rand.New(rand.NewPCG(r.seed, number*producersInAProcess+i)), busy: r.busy}
@@ -103,8 +103,8 @@ func (p *process) handle(ctx context.Context, busy bool) {
 	})
 }
 
-// watchLease records when p has no lease, until its node ends.
-func (p *process) watchLease(ctx context.Context) {
+// watchEvents records when p has no lease or may have missed broadcasts, until its node ends.
+func (p *process) watchEvents(ctx context.Context) {
 	for event, err := range p.node.Events(ctx) {
 		switch {
 		case err != nil:
@@ -112,6 +112,8 @@ func (p *process) watchLease(ctx context.Context) {
 			p.ledger.loseLease(p)
 		case event.Kind == fabric.Rejoined:
 			p.ledger.regainLease(p)
+		case event.Kind == fabric.MissedBroadcasts:
+			p.ledger.alarm(p)
 		}
 	}
 }

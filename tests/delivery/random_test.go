@@ -158,6 +158,7 @@ var faults = []struct {
 		r.cluster.Heal()
 		r.cluster.AwaitLeaders()
 	}},
+	{"a process leaves and restarts while a route is broken", (*run).deployDuringBreak},
 	{"a process crashes and restarts", func(r *run) {
 		p := r.anyProcess()
 		p.crash(r.t)
@@ -178,6 +179,29 @@ func (r *run) breakConnection(stall time.Duration) {
 	time.Sleep(stall)
 	p.link.Sever()
 	p.link.Heal()
+}
+
+// deployDuringBreak replaces a process while two servers cannot reach each other. The third has the
+// leaders, so that all processes keep their leases.
+func (r *run) deployDuringBreak() {
+	third := r.dice.IntN(memcluster.Size)
+	r.cluster.AwaitReady()
+	r.cluster.MoveLeaders(third)
+	r.cluster.Break((third+1)%memcluster.Size, (third+2)%memcluster.Size)
+	r.cluster.ResetRoutes()
+	time.Sleep(r.duration(2 * time.Second))
+
+	p := r.anyProcess()
+	p.leave(r.t)
+	var healing sync.WaitGroup
+	outage := r.duration(8 * time.Second)
+	healing.Go(func() {
+		time.Sleep(outage)
+		r.cluster.Heal()
+	})
+	r.start(p.node.PID())
+	healing.Wait()
+	r.cluster.AwaitLeaders()
 }
 
 func (r *run) deleteBucket() {

@@ -41,9 +41,10 @@ func withSender(t *testing.T, test func(t *testing.T, f *fixture)) {
 		t.Cleanup(running.Wait)
 		f.Sender = NewSender(Config{
 			View: f.currentView, Publish: f.recordPublish, Report: f.recordReport, Done: t.Context().Done(), Timeout: timeout,
-			Reconnects: func() uint64 { return 0 },
-			LastSend:   func(string) wire.LinkPosition { return wire.LinkPosition{} },
-			Go:         func(run func()) bool { running.Go(run); return true },
+			OnBroadcast: func() {},
+			Reconnects:  func() uint64 { return 0 },
+			LastSend:    func(string) wire.LinkPosition { return wire.LinkPosition{} },
+			Go:          func(run func()) bool { running.Go(run); return true },
 		})
 		f.list(web)
 		test(t, f)

@@ -3,6 +3,7 @@ package wire
 import (
 	"reflect"
 	"testing"
+	"time"
 
 	"github.com/natsfabric/natsfabric/internal/natstest"
 )
@@ -52,4 +53,36 @@ func TestGoldenStandardMode(t *testing.T) {
 	wantPosition := Position{Nonce: receiver, Poll: 3, First: 2, Next: 64, Lacks: 5, Rejected: 4, NeedsPoll: true}
 	position, ok := ParsePosition(g.Bytes("position", wantPosition.Append(nil)))
 	check("position", position, ok, wantPosition)
+}
+
+func TestGoldenBroadcastGaps(t *testing.T) {
+	g := natstest.OpenGolden(t, "level6/broadcast-gaps.txt")
+	nonce := "0123456789abcdefghijklmnopqrstuvwxyz"[:NonceLen]
+	g.Bytes("names", []byte(TypeWelcome+" "+TypeReceipt+" "+TypeGoodbye))
+
+	wantWelcome := Welcome{Nonce: nonce, Ago: 1500 * time.Millisecond}
+	if got, ok := ParseWelcome(g.Bytes("welcome", wantWelcome.Append(nil))); !ok || got != wantWelcome {
+		t.Errorf("the welcome is read as %+v, %v, want %+v", got, ok, wantWelcome)
+	}
+	wantReceipt := Receipt{Nonce: nonce}
+	if got, ok := ParseReceipt(g.Bytes("receipt", wantReceipt.Append(nil))); !ok || got != wantReceipt {
+		t.Errorf("the receipt is read as %+v, %v, want %+v", got, ok, wantReceipt)
+	}
+	wantGoodbye := Goodbye{Nonce: nonce, Complete: true}
+	if got, ok := ParseGoodbye(g.Bytes("goodbye", wantGoodbye.Append(nil))); !ok || got != wantGoodbye {
+		t.Errorf("the goodbye is read as %+v, %v, want %+v", got, ok, wantGoodbye)
+	}
+}
+
+func TestTruncatedBroadcastGapsAreRefused(t *testing.T) {
+	nonce := []byte(Random(NonceLen))
+	if got, ok := ParseWelcome(nonce); ok {
+		t.Errorf("a welcome without its time is read as %+v, want a refusal", got)
+	}
+	if got, ok := ParseReceipt(nonce[1:]); ok {
+		t.Errorf("a receipt with a short nonce is read as %+v, want a refusal", got)
+	}
+	if got, ok := ParseGoodbye(nonce); ok {
+		t.Errorf("a goodbye without its number is read as %+v, want a refusal", got)
+	}
 }
