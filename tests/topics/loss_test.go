@@ -24,10 +24,13 @@ func TestRouteLosesTheOnlyMessage(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			memcluster.Bubble(t, func(t *testing.T, c *memcluster.Cluster) {
-				c.MoveLeaders(2)
 				publisher, behind, beside := joinCluster(t, c, 0, "publisher"), joinCluster(t, c, 1, "behind"), joinCluster(t, c, 2, "beside")
 				behind.subscribe("settings")
 				beside.subscribe("settings")
+
+				// Each member keeps its lease only if the bucket's leader is on neither end of the
+				// broken route. The first Join creates the bucket, so the leaders move after it.
+				c.MoveLeaders(2)
 
 				c.BreakOneWay(0, 1)
 				publisher.publish("settings")
@@ -36,6 +39,7 @@ func TestRouteLosesTheOnlyMessage(t *testing.T) {
 				c.Heal()
 				time.Sleep(row.notice)
 
+				behind.expectNoRejoin()
 				behind.expectMissed(anyTopics)
 				beside.expectMissed()
 			})

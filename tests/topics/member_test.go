@@ -17,7 +17,7 @@ import (
 	"github.com/natsfabric/natsfabric/internal/natstest/nodetest"
 )
 
-// A member is a node that records its events Missed and its warnings.
+// A member is a node that records its events Missed, its rejoins and its warnings.
 type member struct {
 	*fabric.Node
 	t    *testing.T
@@ -25,6 +25,7 @@ type member struct {
 
 	mu       sync.Mutex // guards the fields below
 	missed   [][]string // the topics of each event
+	rejoins  int
 	warnings []string
 }
 
@@ -48,14 +49,21 @@ func join(t *testing.T, url string, pid fabric.PID, link *natstest.Link, tune ..
 	events := m.Events(t.Context())
 	m.background(func(context.Context) {
 		for e := range events {
-			if missed, ok := errors.AsType[*fabric.MissedError](e.Err); ok && e.Kind == fabric.Missed {
-				m.mu.Lock()
-				m.missed = append(m.missed, missed.Topics)
-				m.mu.Unlock()
-			}
+			m.recordEvent(e)
 		}
 	})
 	return m
+}
+
+func (m *member) recordEvent(e fabric.Event) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if missed, ok := errors.AsType[*fabric.MissedError](e.Err); ok && e.Kind == fabric.Missed {
+		m.missed = append(m.missed, missed.Topics)
+	}
+	if e.Kind == fabric.Rejoined {
+		m.rejoins++
+	}
 }
 
 func (m *member) recordLog(r slog.Record) {
@@ -99,6 +107,17 @@ func (m *member) expectMissed(want ...[]string) {
 		m.t.Errorf("%s got Missed for %q, want %q", m.PID(), m.missed, want)
 	}
 	m.missed = nil
+}
+
+// expectNoRejoin checks that the member has never rejoined. A rejoin causes Missed without any
+// report, so that event would prove nothing about the reports.
+func (m *member) expectNoRejoin() {
+	m.t.Helper()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.rejoins != 0 {
+		m.t.Errorf("%s has rejoined %d times after a lost lease, want 0", m.PID(), m.rejoins)
+	}
 }
 
 // countWarnings returns how many warnings contain text.
