@@ -28,9 +28,10 @@ var errShapeUnknown = errors.New("cannot read the newest shape of the states")
 type lostFieldError struct{ key, field string }
 
 // Error has the key last, because a cursor stores only the start of the text, beside the key.
+// The link fits into that start if the name of the field has at most 38 bytes.
 func (e *lostFieldError) Error() string {
-	return fmt.Sprintf("field %s of a later release would be lost: deploy that release again, or see %q in docs/streams.md; key %q waits",
-		e.field, "Change the type of a state", e.key)
+	return fmt.Sprintf("field %s of a later release would be lost: deploy that release again, or see docs/streams.md; key %q waits",
+		e.field, e.key)
 }
 
 // A shapeGuard decides which unknown fields a change of a state may drop. A field that the group's

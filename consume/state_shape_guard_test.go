@@ -235,3 +235,13 @@ func TestHandleStateRefusesAShapeThatTheStreamCannotStore(t *testing.T) {
 		}
 	})
 }
+
+func TestStoredLostFieldErrorKeepsItsLink(t *testing.T) {
+	err := &lostFieldError{key: "ada", field: "Shipping.Address.DeliveryInstructions"}
+
+	got := truncate(err.Error(), maxFailureBytes/2) // as keyQueue.status does
+
+	if want := "docs/streams.md"; !strings.Contains(got, want) {
+		t.Errorf("the stored error is %q, want it to contain %q", got, want)
+	}
+}
