@@ -10,7 +10,7 @@ import (
 // Errors from messaging and from the connection.
 var (
 	ErrTooLarge     = errors.New("fabric: message too large")
-	ErrDisconnected = errors.New("fabric: disconnected")
+	ErrDisconnected = errors.New("fabric: disconnected from NATS (check the server and the network)")
 	ErrClosed       = errors.New("fabric: node closed")
 	ErrConnClosed   = errors.New("fabric: connection closed")
 	ErrConnect      = errors.New("fabric: cannot connect")
