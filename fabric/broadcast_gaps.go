@@ -12,8 +12,12 @@ import (
 	"github.com/natsfabric/natsfabric/internal/protocol/wire"
 )
 
+// firstReadCheckInterval is how often an alarm that waits checks whether the inbox has been read.
+const firstReadCheckInterval = time.Second
+
 // broadcastGaps connects package broadcastgap to a node. It carries welcomes and goodbyes in both
-// directions, and turns each alarm into the event [MissedBroadcasts]. It is safe for concurrent use.
+// directions, and turns each alarm into the event [MissedBroadcasts]. It is safe for concurrent
+// use.
 type broadcastGaps struct {
 	*transportEnv
 	inbound *inbound
@@ -23,6 +27,8 @@ type broadcastGaps struct {
 	// 0 before the first.
 	lastBroadcast atomic.Int64
 	wake          wake.Signal // makes run check everything
+	// unreported has the senders of an alarm that waits until the inbox is read. Only run uses it.
+	unreported []string
 
 	mu       sync.Mutex             // guards the fields below
 	view     *roster.View           // the last that was applied; nil until start
@@ -105,9 +111,18 @@ func (g *broadcastGaps) check() (next time.Time) {
 	}
 	g.mu.Unlock()
 
-	if len(senders) > 0 {
-		g.reportMissed(senders)
+	if len(senders) > 0 && !g.inbound.off {
+		g.unreported = senders
 	}
+	switch {
+	case g.unreported == nil:
+	case g.inbound.inbox.isUnread(): // the program may have no use for broadcasts
+		nextAlarm = broadcastgap.Earliest(nextAlarm, now.Add(firstReadCheckInterval))
+	default:
+		g.reportMissed(g.unreported)
+		g.unreported = nil
+	}
+
 	for _, w := range welcomes {
 		g.sendWelcome(w)
 	}
@@ -135,9 +150,9 @@ func (g *broadcastGaps) refreshView() {
 	g.view = next
 }
 
-// reportMissed reports an alarm, unless the program has no use for broadcasts.
+// reportMissed reports an alarm, unless the node is leaving.
 func (g *broadcastGaps) reportMissed(senders []string) {
-	if g.inbound.off || g.inbound.stopped.Load() || g.inbound.inbox.isUnread() {
+	if g.inbound.stopped.Load() {
 		return
 	}
 
@@ -154,8 +169,8 @@ func (g *broadcastGaps) reportMissed(senders []string) {
 	})
 }
 
-// sayGoodbye tells each member whether it has all of the node's broadcasts. It must follow the
-// release of the PID, so that a member whose first view lists this node is subscribed by then.
+// sayGoodbye tells each member of the view whether it has all of the node's broadcasts. It must
+// follow the release of the PID, so that the view has all but the members that are just joining.
 func (g *broadcastGaps) sayGoodbye(mayLack map[PID]bool) {
 	if g.lastBroadcastTime().IsZero() {
 		return

@@ -1,11 +1,15 @@
 package fabric_test
 
 import (
+	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/nats-io/nats.go"
 
 	"github.com/natsfabric/natsfabric/fabric"
 	"github.com/natsfabric/natsfabric/internal/natstest"
@@ -171,6 +175,7 @@ func TestNewMemberIsToldOfASenderThatLeavesAtOnce(t *testing.T) {
 			c.Break(0, 1)
 			c.ResetRoutes()
 			b := logAlarms(t, joinServerOf(t, c, 1, "b", mode))
+			time.Sleep(300 * time.Millisecond)
 			sendPattern(t, a, "b")
 			natstest.Check(t, a.Leave(t.Context()))
 			time.Sleep(3 * time.Second)
@@ -298,6 +303,110 @@ func TestHealthyDeployOfBroadcastersCausesNoEvent(t *testing.T) {
 				member.want(t)
 			}
 		})
+	})
+}
+
+// The program loads its state after Join, and only then reads its inbox.
+func TestEventWaitsUntilTheInboxIsRead(t *testing.T) {
+	natstest.Bubble(t, func(t *testing.T, s *natstest.Server) {
+		logHandled(t, join(t, s, "coordinator"))
+		a, link := joinLink(t, s, "a")
+		var node *fabric.Node
+		loseWith(t, a, link, func() {
+			node = join(t, s, "b")
+			time.Sleep(2 * time.Second)
+			sendPattern(t, a, "b")
+		})
+		time.Sleep(10 * time.Second)
+
+		b := logAlarms(t, node)
+		time.Sleep(2 * time.Second)
+
+		b.want(t, "a")
+	})
+}
+
+// The members' event for the lost sender has come long before this broadcast.
+func TestSenderWithoutALeaseExcusesNoMissingMember(t *testing.T) {
+	natstest.Medium(t)
+	inBothModes(t, func(t *testing.T, mode func(*fabric.Config)) {
+		memcluster.Bubble(t, func(t *testing.T, c *memcluster.Cluster) {
+			logHandled(t, joinServerOf(t, c, 1, "b", mode))
+			a := joinServerOf(t, c, 0, "a", func(cfg *fabric.Config) {
+				mode(cfg)
+				cfg.URL = memcluster.URL(0)
+				cfg.NATS = append(cfg.NATS, nats.IgnoreDiscoveredServers())
+			})
+			c.MoveLeaders(2)
+			sendPattern(t, a, "b")
+			time.Sleep(3 * time.Second)
+
+			c.Isolate(0)
+			c.ResetRoutes()
+			time.Sleep(50 * time.Second)
+			sendPattern(t, a, "b")
+			time.Sleep(3 * time.Second)
+			err := a.Leave(within(t, 20*time.Second))
+			c.Heal()
+
+			if lost, ok := errors.AsType[*fabric.DrainError](err); !ok || lost.Unacknowledged != 1 {
+				t.Errorf("Leave returned %v, want a DrainError with one unacknowledged message", err)
+			}
+		})
+	})
+}
+
+// The new member's first view can list a sender whose own last view lacks that member.
+func TestLeaveDuringAJoinCausesNoEvent(t *testing.T) {
+	natstest.Medium(t)
+	for offset := 30 * time.Millisecond; offset <= 70*time.Millisecond; offset += 8 * time.Millisecond {
+		natstest.RunBubble(t, fmt.Sprint("after ", offset), func(t *testing.T, s *natstest.Server) {
+			joinFar := func(pid string) *fabric.Node {
+				link := s.Link()
+				link.Delay(10 * time.Millisecond)
+				return join(t, s, pid, func(c *fabric.Config) { c.NATS = link.Options() })
+			}
+			logHandled(t, joinFar("coordinator"))
+			a := joinFar("a")
+			sendPattern(t, a, "b")
+			time.Sleep(3 * time.Second)
+
+			var leaving sync.WaitGroup
+			leaving.Go(func() {
+				time.Sleep(offset)
+				_ = a.Leave(t.Context())
+			})
+			b := logAlarms(t, joinFar("b"))
+			leaving.Wait()
+			time.Sleep(8 * time.Second)
+
+			b.want(t)
+		})
+	}
+}
+
+func TestSendsDuringLeaveCauseNoEvent(t *testing.T) {
+	natstest.Medium(t)
+	inBothModes(t, func(t *testing.T, mode func(*fabric.Config)) {
+		for _, to := range []fabric.PID{"b", fabric.Everyone} {
+			natstest.RunBubble(t, "to "+string(to), func(t *testing.T, s *natstest.Server) {
+				b := logAlarms(t, join(t, s, "b"))
+				a, link := joinLink(t, s, "a", mode)
+				link.Delay(4 * time.Millisecond)
+				sendPattern(t, a, "b")
+				go func() {
+					for a.Send(t.Context(), to, nil) == nil {
+						time.Sleep(7 * time.Millisecond)
+					}
+				}()
+				time.Sleep(time.Second)
+
+				_ = a.Leave(t.Context()) // it may count the last messages
+				time.Sleep(10 * time.Second)
+
+				b.want(t)
+			})
+		}
 	})
 }
 

@@ -13,6 +13,9 @@ const (
 	// startTime is how long after its Join a welcome causes no alarm. The views of healthy members
 	// differ for a moment, so a busy sender ignores every new member at first.
 	startTime = 1500 * time.Millisecond
+	// overlapTime is how long after its Join a member expects no goodbye from a sender that leaves.
+	// The last view of that sender may have lacked the member.
+	overlapTime = 250 * time.Millisecond
 	// goodbyeTimeout is how long after a sender's departure its goodbye may arrive.
 	goodbyeTimeout = 2 * time.Second
 	// goodbyeTTL is how long a goodbye is kept while the view still lists its sender.
@@ -58,7 +61,8 @@ func (w *Watcher) Apply(step roster.Step, lease time.Duration, now time.Time) {
 	case roster.Departed:
 		_, saidGoodbye := w.goodbyes[nonce]
 		delete(w.goodbyes, nonce)
-		if !step.Member.Report.Broadcasts || saidGoodbye {
+		overlapsJoin := !step.Departure.Failed && now.Sub(w.joined) < overlapTime
+		if !step.Member.Report.Broadcasts || saidGoodbye || overlapsJoin {
 			return
 		}
 
@@ -93,8 +97,8 @@ func (w *Watcher) HandleGoodbye(pid string, goodbye wire.Goodbye, now time.Time)
 	}
 }
 
-// TakeAlarm returns the sorted PIDs of the senders whose broadcasts may be missing, and when to call
-// it again, or zero if only another method can cause an alarm.
+// TakeAlarm returns the sorted PIDs of the senders whose broadcasts may be missing, and when to
+// call it again, or zero if only another method can cause an alarm.
 func (w *Watcher) TakeAlarm(now time.Time) (senders []string, next time.Time) {
 	maps.DeleteFunc(w.goodbyes, func(_ string, arrived time.Time) bool { return now.Sub(arrived) > goodbyeTTL })
 

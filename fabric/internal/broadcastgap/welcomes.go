@@ -11,8 +11,11 @@ import (
 )
 
 const (
-	// welcomeInterval is how often a welcome is repeated until its receipt arrives.
-	welcomeInterval = time.Second
+	// A welcome is repeated every welcomeInterval until its receipt arrives, and after
+	// maxQuickWelcomes every slowWelcomeInterval, because a process may never send one.
+	welcomeInterval     = time.Second
+	slowWelcomeInterval = 10 * time.Second
+	maxQuickWelcomes    = 30
 	// maxAbsence is how long a sender owes its broadcasts to a process that its view has lost, as
 	// in package broadcast. A welcome is given up after the same time.
 	maxAbsence = wire.LinkIdleTimeout
@@ -27,6 +30,7 @@ type Welcome struct {
 type pendingWelcome struct {
 	Welcome
 	due, expires time.Time
+	sent         int
 }
 
 // An absentee is a process that the view has lost, and that is owed the broadcasts if it returns.
@@ -88,7 +92,11 @@ func (w *Welcomes) TakeDue(now time.Time) (due []Welcome, next time.Time) {
 		}
 		if !now.Before(p.due) {
 			due = append(due, p.Welcome)
+			p.sent++
 			p.due = now.Add(welcomeInterval)
+			if p.sent >= maxQuickWelcomes {
+				p.due = now.Add(slowWelcomeInterval)
+			}
 		}
 		next = Earliest(next, p.due)
 	}
