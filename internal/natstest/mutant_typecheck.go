@@ -57,10 +57,12 @@ func (c *typeChecker) check(m Mutant, text string) error {
 	if err != nil || !slices.Contains(c.sources[dir], filepath.Base(file)) {
 		return err
 	}
-	files := []*ast.File{mutated}
+	// Keep the compiler's order, because in another go/types can take valid types for recursive.
+	var files []*ast.File
 	for _, name := range c.sources[dir] {
 		other := filepath.Join(dir, name)
 		if other == file {
+			files = append(files, mutated)
 			continue
 		}
 		if c.parsed[other] == nil {
