@@ -23,11 +23,12 @@ type ledger struct {
 	handled  map[*process][]uint64
 	reports  map[report]int
 
-	joined  map[*process]time.Time
-	left    map[*process]time.Time // when an orderly Leave has returned
-	lapses  map[*process][]lapse
-	givenUp map[report]bool        // the sender has left, and has logged that the member was disconnected
-	alarmed map[*process]time.Time // the last event MissedBroadcasts
+	joined      map[*process]time.Time
+	left        map[*process]time.Time // when an orderly Leave has returned
+	lapses      map[*process][]lapse
+	givenUp     map[report]bool        // the sender has left, and has logged that the member was disconnected
+	alarmed     map[*process]time.Time // the last event MissedBroadcasts
+	leftInBreak map[*process]bool      // its Leave has run while a route was broken
 }
 
 // A lapse is a time without a lease. Its end is zero while it lasts.
@@ -60,7 +61,7 @@ func newLedger() *ledger {
 	return &ledger{
 		listed: map[pair]bool{}, handled: map[*process][]uint64{}, reports: map[report]int{},
 		joined: map[*process]time.Time{}, left: map[*process]time.Time{}, lapses: map[*process][]lapse{}, givenUp: map[report]bool{},
-		alarmed: map[*process]time.Time{},
+		alarmed: map[*process]time.Time{}, leftInBreak: map[*process]bool{},
 	}
 }
 
@@ -88,6 +89,12 @@ func (l *ledger) leave(p *process) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.left[p] = time.Now()
+}
+
+func (l *ledger) leaveInBreak(p *process) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.leftInBreak[p] = true
 }
 
 func (l *ledger) giveUp(from *process, to fabric.PID) {
@@ -224,14 +231,15 @@ func (l *ledger) isOwed(m *message, p *process) bool {
 }
 
 // mayEndInSilence reports whether the end of its sender excuses the loss of m at p. After an
-// orderly end, only a broadcast may be lost, at a member that was logged or had no lease.
+// orderly end, only a broadcast may be lost, at a member that was logged or had no lease, or
+// during a broken route. See mustAlarm.
 func (l *ledger) mayEndInSilence(m *message, p *process) bool {
 	left, orderly := l.left[m.from]
 	if !orderly {
 		return !slices.Contains(l.alive, m.from)
 	}
 	logged := l.givenUp[report{from: m.from, to: p.node.PID()}]
-	return m.to == fabric.Everyone && (logged || l.lacksLease(p, m.at, left))
+	return m.to == fabric.Everyone && (logged || l.leftInBreak[m.from] || l.lacksLease(p, m.at, left))
 }
 
 // startTime is how long after its Join a member may lose a broadcast without an event.

@@ -193,6 +193,7 @@ func (r *run) deployDuringBreak() {
 
 	p := r.anyProcess()
 	p.leave(r.t)
+	r.ledger.leaveInBreak(p)
 	var healing sync.WaitGroup
 	outage := r.duration(8 * time.Second)
 	healing.Go(func() {
