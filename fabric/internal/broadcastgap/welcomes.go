@@ -49,7 +49,7 @@ type Welcomes struct {
 func NewWelcomes(first *roster.View, now time.Time) *Welcomes {
 	w := &Welcomes{absent: map[string]absentee{}, pending: map[string]*pendingWelcome{}}
 	for pid, inc := range first.Absent() {
-		w.absent[pid] = absentee{Member: broadcast.Member{PID: pid, Inc: inc}, expires: now.Add(maxAbsence)}
+		w.absent[pid] = absentee{PID: pid, Inc: inc, expires: now.Add(maxAbsence)}
 	}
 	return w
 }
