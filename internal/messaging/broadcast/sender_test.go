@@ -299,6 +299,21 @@ func TestMissingMemberIsNotAbandonedWhileItsPollIsInFlight(t *testing.T) {
 	})
 }
 
+func TestBroadcastAfterTheLastFlushIsUnsettledOnlyForAMissingMember(t *testing.T) {
+	withSender(t, func(t *testing.T, f *fixture) {
+		f.BeginFlush()
+		f.broadcast(1, 10)
+		if got := f.Unsettled(); len(got) > 0 {
+			t.Errorf("Unsettled() = %v while the broadcast is on its way, want none", got)
+		}
+
+		f.HandleBounce(web.PID)
+		if got := f.Unsettled(); len(got) != 1 {
+			t.Errorf("Unsettled() = %v after a bounce, want %s", got, web.PID)
+		}
+	})
+}
+
 func TestSilentMemberIsGivenUp(t *testing.T) {
 	withSender(t, func(t *testing.T, f *fixture) {
 		f.broadcast(2, 10)
