@@ -74,7 +74,10 @@ func TestPageThroughALostMajority(t *testing.T) {
 
 	b.rewind(time.Since(duringOutage))
 	b.until("#headline", "As it was at ")
-	b.until("#leaders", "billingno leader")
+	// If the surviving server has dated the leader's release within the outage, that release looks
+	// like a resignation, and the election is idle.
+	b.until("#leaders", "billing")
+	b.becomes("document.querySelector('#leaders').textContent.replace('idle', 'no leader')", "billingno leader")
 	b.pictures("no-majority-in-the-past")
 	b.checkConsole()
 }
