@@ -136,3 +136,34 @@ func TestProcessThatWaitsForAPIDKeepsTheOrder(t *testing.T) {
 		}
 	})
 }
+
+// The holder has never answered the link, which begins with a Reliable message, so the link can
+// open at the successor. The successor acknowledges nothing in its first second.
+func TestBroadcastOvertakesNoSendToASilentHolder(t *testing.T) {
+	natstest.Medium(t)
+	for _, age := range []time.Duration{0, 3 * time.Second} {
+		natstest.RunBubble(t, "the link is "+age.String()+" old", func(t *testing.T, s *natstest.Server) {
+			var reports idLog
+			a := join(t, s, "a", reports.collectReports)
+			_, holderLink := joinLink(t, s, "b")
+			await(t, a, "a", "b")
+			holderLink.Cut()
+			natstest.Check(t, a.SendMsg(t.Context(), &fabric.Message{To: "b", Mode: fabric.Reliable}))
+			time.Sleep(age)
+
+			successor := natstest.Go(func() *fabric.Node { return join(t, s, "b") })
+			time.Sleep(300 * time.Millisecond)
+			sendPattern(t, a, "sb")
+			handled := logHandled(t, <-successor)
+			time.Sleep(20 * time.Second)
+
+			got := handled.list()
+			if !slices.IsSorted(got) || !slices.Contains(got, 3) {
+				t.Errorf("the successor has handled %v, want the broadcast 3 behind all others", got)
+			}
+			if all := slices.Concat(got, reports.list()); !slices.Contains(all, 1) || !slices.Contains(all, 2) {
+				t.Errorf("%v were handled and %v reported, want each of 1 and 2 among them", got, reports.list())
+			}
+		})
+	}
+}

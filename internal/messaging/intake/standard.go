@@ -1,6 +1,7 @@
 package intake
 
 import (
+	"strings"
 	"sync"
 
 	"github.com/natsfabric/natsfabric/internal/protocol/window"
@@ -126,6 +127,22 @@ func (ls *Links) HasArrived(nonce string, send wire.LinkPosition) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.win != nil && l.win.Acked() >= send.Seq
+}
+
+// RefuseUnlessOpen reports whether the link of a send, by the node with the given nonce, has not
+// been opened here. If so, it never will be, and its sender reports the link's messages.
+func (ls *Links) RefuseUnlessOpen(nonce string, send wire.LinkPosition) (refused bool) {
+	if send.Seq == 0 {
+		return true
+	}
+	key := linkDigest{nonce: strings.Clone(nonce), digest: send.Link}
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	if ls.byDigest[key] != nil {
+		return false
+	}
+	ls.refused[key] = true
+	return true
 }
 
 // IsNext reports whether the publish with the tag t begins with the link's next item.
